@@ -116,6 +116,13 @@ groups:
         annotations:
           summary: "Replicas are out of sync. Look for a stopped or slow broker."
 
+      - alert: CorelaneReplicaDamaged
+        expr: corelane_damaged_replicas > 0 or increase(corelane_replica_damages_total[1h]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt or missing records."
+
       - alert: CorelaneLogDirectoryOffline
         expr: |-
           kafka_log_logmanager_offlinelogdirectorycount > 0
@@ -131,6 +138,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.path }} of {{ $labels.instance }} is full and takes no records."
+
+      - alert: CorelaneCommittedRecordsTruncated
+        expr: corelane_log_dir_set_aside_files > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has truncated committed records in {{ $labels.path }}."
 
       - alert: CorelaneDiskFillingUp
         expr: |-
@@ -150,6 +163,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot write its metadata log."
+
+      - alert: CorelaneClockDisagrees
+        expr: max_over_time(corelane_clock_disagrees[5m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} disagrees with other nodes."
 
       - alert: CorelaneTlsReloadFailed
         expr: corelane_tls_reload_failed > 0

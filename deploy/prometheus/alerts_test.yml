@@ -164,6 +164,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_damaged_replicas{job="events", instance="a"}'
+        values: 1x60
+      - series: 'corelane_replica_damages_total{job="events", instance="b"}'
+        values: 0 1x59
+      - series: 'corelane_damaged_replicas{job="healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneReplicaDamaged, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneReplicaDamaged
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a has found corrupt or missing records."
+          - exp_labels: { job: events, instance: b, severity: warning }
+            exp_annotations:
+              summary: "b has found corrupt or missing records."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_log_dir_full{job="events", instance="a", path="/d"}'
         values: 1x60
       - series: 'corelane_log_dir_full{job="healthy", instance="a", path="/d"}'
@@ -179,6 +199,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_log_dir_set_aside_files{job="events", instance="a", path="/d"}'
+        values: 0 2x60
+      - series: 'corelane_log_dir_set_aside_files{job="healthy", instance="a", path="/d"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneCommittedRecordsTruncated, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneCommittedRecordsTruncated
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, path: /d, severity: critical }
+            exp_annotations:
+              summary: "a has truncated committed records in /d."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_metadata_stalled{job="events", instance="a"}'
         values: 1x60
       - series: 'corelane_metadata_stalled{job="healthy", instance="a"}'
@@ -191,6 +226,21 @@ tests:
           - exp_labels: { job: events, instance: a, severity: critical }
             exp_annotations:
               summary: "a cannot write its metadata log."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_clock_disagrees{job="events", instance="a"}'
+        values: 0 1 0x58
+      - series: 'corelane_clock_disagrees{job="healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneClockDisagrees, eval_time: 10m, exp_alerts: [] }
+      - alertname: CorelaneClockDisagrees
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "The clock of a disagrees with other nodes."
 
   - interval: 1m
     input_series:

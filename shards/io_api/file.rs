@@ -28,6 +28,7 @@ struct Slot {
     handle: Option<Handle>,
     is_revoked: bool,
     is_write_through: bool,
+    is_uncached: bool,
 }
 
 impl FileRef {
@@ -35,7 +36,13 @@ impl FileRef {
     #[allow(clippy::disallowed_types)] // See `FileNode`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let path = Arc::from(path.into());
-        let slot = Slot { path, handle: None, is_revoked: false, is_write_through: false };
+        let slot = Slot {
+            path,
+            handle: None,
+            is_revoked: false,
+            is_write_through: false,
+            is_uncached: false,
+        };
         Self(Arc::new(FileNode { slot: std::sync::Mutex::new(slot) }))
     }
 
@@ -50,6 +57,19 @@ impl FileRef {
     /// For drivers: whether it was created by [`Self::write_through`].
     pub fn is_write_through(&self) -> bool {
         self.with(|slot| slot.is_write_through)
+    }
+
+    /// Names a file that is only read, and from the disk itself. After a failed sync, the page
+    /// cache can hold clean pages that the disk lacks. Dirty pages are written first.
+    pub fn uncached(path: impl Into<PathBuf>) -> Self {
+        let file = Self::new(path);
+        file.with(|slot| slot.is_uncached = true);
+        file
+    }
+
+    /// For drivers: whether it was created by [`Self::uncached`].
+    pub fn is_uncached(&self) -> bool {
+        self.with(|slot| slot.is_uncached)
     }
 
     /// The file's current path.
@@ -190,6 +210,8 @@ pub struct FileSlice {
 #[derive(Clone, Debug)]
 pub enum FileEffect<T> {
     /// Reads up to `length` bytes; fewer only where the file ends. → [`FileOutcome::Read`]
+    ///
+    /// A machine that could discard data after a short read checks it with [`crate::ExpectedRead`].
     Read {
         /// Returned with the outcome.
         token: T,

@@ -18,6 +18,7 @@ mod file;
 mod machine;
 mod remote;
 mod schedule;
+mod short_reads;
 mod socket;
 mod tls;
 mod tuning;
@@ -35,6 +36,7 @@ pub use remote::{
     RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
 };
 pub use schedule::{ColdReads, DiskSample, IoRates, IoSample};
+pub use short_reads::{ExpectedRead, ListedSizes, ReadRetries};
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};
 pub use tuning::{Tunable, Tuning};

@@ -30,6 +30,8 @@ pub(crate) struct Content {
     current: Vec<u8>,
     durable: Vec<u8>,
     dirty: BTreeSet<u32>,
+    /// Clean sectors that a failed sync has not written.
+    unwritten: BTreeSet<u32>,
     syncs: Vec<PendingSync>,
     /// The id of the latest successful sync, which covers all earlier ones.
     synced: u64,
@@ -75,6 +77,13 @@ impl Content {
         self.mark_dirty(from, end);
     }
 
+    pub(crate) fn flip_bit(&mut self, position: usize) {
+        self.current[position] ^= 1;
+        if let Some(byte) = self.durable.get_mut(position) {
+            *byte ^= 1;
+        }
+    }
+
     pub(crate) fn truncate(&mut self, length: usize) {
         let before = self.current.len();
         self.current.resize(length, 0);
@@ -104,12 +113,25 @@ impl Content {
 
     /// Leaves the sync's pages clean but unwritten, as Linux does after a failed fsync.
     pub(crate) fn fail_sync(&mut self, id: u64) {
-        self.take_sync(id);
+        if let Some(failed) = self.take_sync(id) {
+            self.unwritten.extend(failed.sectors.difference(&self.dirty));
+        }
+    }
+
+    /// Replaces the pages of failed syncs with what the disk has.
+    pub(crate) fn evict_unwritten(&mut self) {
+        for sector in std::mem::take(&mut self.unwritten) {
+            let bytes = self.current.iter_mut().enumerate().skip(sector as usize * SECTOR_BYTES);
+            for (position, byte) in bytes.take(SECTOR_BYTES) {
+                *byte = self.durable.get(position).copied().unwrap_or(0);
+            }
+        }
     }
 
     /// Marks the sync's pages dirty again.
     pub(crate) fn cancel_sync(&mut self, id: u64) {
         if let Some(skipped) = self.take_sync(id) {
+            self.unwritten.retain(|sector| !skipped.sectors.contains(sector));
             self.dirty.extend(skipped.sectors);
         }
     }
@@ -158,7 +180,9 @@ impl Content {
     }
 
     fn mark_dirty(&mut self, from: usize, end: usize) {
-        self.dirty.extend(sector_of(from)..=sector_of(end.max(from + 1) - 1));
+        let sectors = sector_of(from)..=sector_of(end.max(from + 1) - 1);
+        self.unwritten.retain(|sector| !sectors.contains(sector));
+        self.dirty.extend(sectors);
     }
 
     fn take_sync(&mut self, id: u64) -> Option<PendingSync> {

@@ -164,15 +164,13 @@ impl Disk {
         sizes.sum()
     }
 
-    /// Silently corrupts one bit of a file.
+    /// Silently corrupts one bit of a file, in the page cache and on the disk.
     ///
     /// # Panics
     /// If there is no such byte.
     pub fn flip_bit(&mut self, path: &Path, position: usize) {
         let inode = self.find(path).expect("the file exists");
-        let content = self.content(inode);
-        let byte = content.bytes()[position] ^ 1;
-        content.write(position, &[byte]);
+        self.content(inode).flip_bit(position);
     }
 
     /// Opens a file. `create` acts like `O_CREAT`.

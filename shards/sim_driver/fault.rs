@@ -67,6 +67,9 @@ pub struct DiskFaults {
     pub metadata: Delay,
     /// The rate of failed reads.
     pub read_errors_per_million: u32,
+    /// The rate of reads that end before their file does. Another read from the same position, or
+    /// from that end, is complete.
+    pub short_reads_per_million: u32,
     /// The rate of failed writes. A failed write may have written a prefix.
     pub write_errors_per_million: u32,
     /// The rate of failed syncs. As in Linux, the pages are then clean, so a later sync succeeds
@@ -133,6 +136,7 @@ impl FaultPlan {
                 sync: Delay::us(200, 1_000),
                 metadata: Delay::us(10, 50),
                 read_errors_per_million: 0,
+                short_reads_per_million: 0,
                 write_errors_per_million: 0,
                 sync_errors_per_million: 0,
                 other_errors_per_million: 0,
@@ -156,7 +160,8 @@ impl FaultPlan {
         }
     }
 
-    /// Random latencies, fragmentation, stalls, preemption and connection resets. No disk errors.
+    /// Random latencies, fragmentation, stalls, preemption, connection resets and short reads. No
+    /// disk errors.
     pub fn randomized(random: &mut Random) -> Self {
         let mut plan = Self::fault_free();
         plan.disk.writes_inline_percent = [0, 50, 100][random.below(3) as usize];
@@ -165,6 +170,8 @@ impl FaultPlan {
         plan.disk.sync = Delay::us(200, 1_000 + random.below(30_000));
         plan.disk.metadata = Delay::us(10, 50 + random.below(5_000));
         plan.disk.draw_full_behaviour(random);
+        plan.disk.short_reads_per_million =
+            [0, 10_000, 300_000][random.fork("short reads").below(3) as usize];
         plan.network.latency = Delay::us(10, 60 + random.below(3_000));
         plan.network.small_packet_bytes_max =
             [7, 100, 1_500, 65_536, 262_144][random.below(5) as usize];

@@ -18,6 +18,7 @@ mod object_store;
 mod process;
 mod queue;
 mod sendfile;
+mod short_reads;
 mod storage;
 mod trace;
 mod world;

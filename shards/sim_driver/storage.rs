@@ -18,6 +18,7 @@ use crate::fault::{
 };
 use crate::queue::Queue;
 use crate::sendfile::{Pages, Truncations};
+use crate::short_reads::ShortReads;
 
 /// The size of `file_busy_until` above which idle files are evicted.
 const TRACKED_FILES_MAX: usize = 4_096;
@@ -90,6 +91,7 @@ pub(crate) struct Storage {
     pub(crate) disk: Disk,
     pub(crate) background: Background,
     pub(crate) truncations: Truncations,
+    pub(crate) short_reads: ShortReads,
     pub(crate) faults: DiskFaults,
     pub(crate) planted: Option<DriverBug>,
     random: Random,
@@ -114,6 +116,7 @@ impl Storage {
             disk: Disk::new(capacity_bytes),
             background: Background::default(),
             truncations: Truncations::default(),
+            short_reads: ShortReads::new(random.fork("short reads")),
             faults,
             planted: None,
             random,
@@ -283,6 +286,7 @@ impl Storage {
         self.recording.iter_mut().for_each(|recording| recording.point = None);
         self.due_crash = None;
         self.truncations.crashed();
+        self.short_reads.crashed();
         self.background = Background::default();
         self.truncation_counts.clear();
         let pending = self.steps.take_all();
@@ -557,7 +561,13 @@ impl Storage {
         if occurs(self.faults.read_errors_per_million, &mut self.random) {
             return Err(io_error("read from", &file.path()));
         }
-        Ok(Bytes::copy_from_slice(self.disk.read(open.inode, position, length as usize)))
+        if file.is_uncached() {
+            self.disk.content(open.inode).evict_unwritten();
+        }
+        let bytes = self.disk.read(open.inode, position, length as usize);
+        let (rate, path) = (self.faults.short_reads_per_million, file.path());
+        let length = self.short_reads.length(rate, (&path, open.inode), position, bytes.len());
+        Ok(Bytes::copy_from_slice(&bytes[..length]))
     }
 
     fn write(&mut self, wall_ms: i64, file: &FileRef, position: u64, bytes: &[u8]) -> IoResult<()> {

@@ -12,7 +12,9 @@ use io_api::{
 };
 
 use crate::disk::Disk;
-use crate::fault::{Crash, CrashPoint, DirectoryFault, DriverBug, FaultPlan, Survivors, occurs};
+use crate::fault::{
+    Crash, CrashPoint, DirectoryFault, DiskFaults, DriverBug, FaultPlan, Survivors, occurs,
+};
 use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
 use crate::object_store::{ObjectStore, StoreFaults};
 use crate::process::{Exit, Input, PinnedMachine, Process};
@@ -303,6 +305,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.nodes[node].storage.truncations.refilled_bytes()
     }
 
+    /// Makes every read of one file end at a position, whatever its size. `None` ends the fault.
+    pub fn end_reads_at(&mut self, node: NodeId, end: Option<(&Path, u64)>) {
+        self.nodes[node].storage.short_reads.false_end = end.map(|(path, at)| (path.into(), at));
+    }
+
     /// Sets the wall clock of a node back or forward.
     pub fn set_wall_clock(&mut self, node: NodeId, skew_ms: i64) {
         self.nodes[node].wall_skew_ms = skew_ms;
@@ -316,6 +323,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             node.storage.faults = faults.disk.clone();
         }
         self.faults = faults;
+    }
+
+    /// The latencies and error rates of one node's disk, until [`Self::set_faults`].
+    pub fn disk_faults(&mut self, node: NodeId) -> &mut DiskFaults {
+        &mut self.nodes[node].storage.faults
     }
 
     /// Sets or clears the fault of a directory tree.

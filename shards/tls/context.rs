@@ -17,6 +17,7 @@ use crate::error::SessionError;
 use crate::java::SystemProperties;
 use crate::mapping::MappingRules;
 use crate::properties::{self, Properties, is};
+use crate::renewal;
 use crate::session::Session;
 use crate::signature::{Scheme, SigningKey};
 use crate::stores::{self, Identity};
@@ -186,6 +187,12 @@ impl Context {
         // An expired certificate has no peers left to lock out.
         if self.leaf().is_some_and(|leaf| leaf.check_validity(UnixTime::now()).is_ok()) {
             new.check_keeps_names(self)?;
+            if let (true, Some(old), Some(own)) =
+                (self.listener.inbound, &self.identity, &new.identity)
+            {
+                let checked = renewal::check(old, own, &java);
+                checked.map_err(|cause| format!("clients would reject this node: {cause}"))?;
+            }
         }
         if self.listener.outbound && self.check_trusts(self).is_ok() {
             let trusted = new.check_trusts(&new);

@@ -23,6 +23,7 @@ mod properties;
 mod registry;
 #[cfg(test)]
 mod reload_tests;
+mod renewal;
 mod session;
 mod signature;
 mod stores;

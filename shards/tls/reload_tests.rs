@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use io_api::{TlsListener, TlsUpdate, TlsUpdateMode};
-use rcgen::date_time_ymd;
+use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use tempfile::TempDir;
 
 use crate::Registry;
@@ -135,6 +135,38 @@ fn a_bad_file_keeps_the_old_stores() {
         assert!(node.serves(&node.ca, "old") && !node.serves(&node.ca, "new"), "case {case}");
         node.write(file, &before);
         assert!(node.settle(), "case {case}");
+    }
+}
+
+#[test]
+fn a_client_listener_refuses_a_renewal_that_clients_would_reject() {
+    let for_clients: Edit = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    let node = Node::start();
+    let [issuer, next, expired, no_ca] = [&[CA][..], &[CA], &[CA, EXPIRED], &[]]
+        .map(|edits| identity("issuer", Some(&node.ca), edits));
+    let store = |signer, edits: &[Edit], chain: &[&Identity]| {
+        let chain: String = chain.iter().map(|it| it.certificate.pem()).collect();
+        key_store(&identity("node old", Some(signer), edits)) + &chain
+    };
+    let (good, outdated) = (store(&issuer, &[], &[&issuer]), store(&expired, &[], &[&expired]));
+    for (case, old, new, is_installed) in [
+        ("another issuer", &good, store(&next, &[], &[&next, &node.ca]), true),
+        ("no intermediate", &good, store(&node.ca, &[], &[]), true),
+        ("a needless expired issuer", &good, store(&issuer, &[], &[&issuer, &expired]), true),
+        ("a fault that is not new", &outdated, store(&expired, &[], &[&expired]), true),
+        ("an expired issuer", &good, outdated.clone(), false),
+        ("only for clients", &good, store(&node.ca, &[for_clients], &[]), false),
+        ("the previous issuer", &good, store(&next, &[], &[&issuer]), false),
+        ("an issuer that is no CA", &good, store(&no_ca, &[], &[&no_ca]), false),
+        ("a missing issuer", &good, store(&issuer, &[], &[]), false),
+    ] {
+        node.write("key", old);
+        let settings = [("type", "PEM".to_owned()), ("location", node.path("key"))];
+        let settings = settings.map(|(key, value)| (format!("ssl.keystore.{key}"), value));
+        node.registry.add_server("L", settings.into()).unwrap();
+        node.write("key", &new);
+        assert_eq!(node.settle(), is_installed, "{case}");
+        assert_eq!(node.serves(&node.ca, "old"), *old == good, "{case}");
     }
 }
 

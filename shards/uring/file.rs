@@ -37,6 +37,9 @@ const PROBE_STRIDE_BYTES: u64 = 64 << 10;
 /// The buffer alignment that `O_DIRECT` requires.
 const DIRECT_ALIGNMENT: usize = 4096;
 
+/// How often a read may return nothing within its file. One such result can be a race with a write.
+const EMPTY_READS_MAX: usize = 3;
+
 /// The `statfs` types of FUSE, NFS, SMB (three versions), Ceph and 9P. A write or `fstat` there can
 /// wait for a server.
 const REMOTE_FILE_SYSTEMS: [u32; 7] =
@@ -56,6 +59,7 @@ pub struct OpenFile {
     writable: bool,
     is_remote: bool,
     is_write_through: bool,
+    is_uncached: bool,
     disk: Option<usize>,
     /// The queue that closes the file, unless a thread of the same pool drops it.
     close_queue: Option<JobQueue>,
@@ -101,6 +105,7 @@ impl OpenFile {
             writable,
             is_remote,
             is_write_through: false,
+            is_uncached: false,
             disk: None,
             close_queue: None,
             written_at,
@@ -170,7 +175,7 @@ impl OpenFile {
     }
 
     /// Appends up to `length` cached bytes at `position` to the spare capacity of `buffer`. Returns
-    /// 0 at the end of the file.
+    /// 0 only at the end of the file, but any other count says nothing about that end.
     ///
     /// # Errors
     /// `WouldBlock` if the data is not cached, memory is short, or the file system lacks
@@ -181,7 +186,18 @@ impl OpenFile {
         position: u64,
         length: usize,
     ) -> io::Result<usize> {
-        match self.read_with(libc::RWF_NOWAIT, buffer, position, length) {
+        if self.is_uncached {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        self.check_cached(position, self.read_with(libc::RWF_NOWAIT, buffer, position, length))
+    }
+
+    fn check_cached(&self, position: u64, result: io::Result<usize>) -> io::Result<usize> {
+        match result {
+            // Linux 5.9 and 5.10 can return 0 for a page that needs readahead.
+            Ok(0) if self.is_remote || !self.length().is_ok_and(|end| end <= position) => {
+                Err(io::ErrorKind::WouldBlock.into())
+            }
             Err(error) if error.kind() == io::ErrorKind::Unsupported || is_shortage(&error) => {
                 Err(io::ErrorKind::WouldBlock.into())
             }
@@ -192,9 +208,71 @@ impl OpenFile {
     /// Like [`Self::read_cached`], but waits for the disk.
     ///
     /// # Errors
-    /// The file system's error.
+    /// The file system's error, or `UnexpectedEof` if it returns nothing before the file's end.
     pub fn read(&self, buffer: &mut BytesMut, position: u64, length: usize) -> io::Result<usize> {
-        self.read_with(0, buffer, position, length)
+        let length = length.min(buffer.capacity() - buffer.len());
+        if length == 0 {
+            return Ok(0);
+        }
+        self.repeat_if_empty(position, || match self.is_uncached {
+            true => self.read_direct(buffer, position, length),
+            false => self.read_with(0, buffer, position, length),
+        })
+    }
+
+    fn repeat_if_empty(
+        &self,
+        position: u64,
+        mut read: impl FnMut() -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        for _ in 0..EMPTY_READS_MAX {
+            let count = read()?;
+            if count > 0 || self.length()? <= position {
+                return Ok(count);
+            }
+        }
+        let message = format!("the read ended at byte {position}, before the end of the file");
+        Err(io::Error::new(io::ErrorKind::UnexpectedEof, message))
+    }
+
+    /// Makes reads bypass the page cache, or else evicts the file. No write may follow.
+    pub fn set_uncached(&mut self) {
+        self.is_uncached = true;
+        if fcntl_setfl(&*self.file, OFlags::DIRECT).is_err() {
+            self.evict();
+        }
+    }
+
+    fn read_direct(
+        &self,
+        buffer: &mut BytesMut,
+        position: u64,
+        length: usize,
+    ) -> io::Result<usize> {
+        let skipped = position as usize % DIRECT_ALIGNMENT;
+        let span = (skipped + length).next_multiple_of(DIRECT_ALIGNMENT);
+        let mut blocks = BytesMut::with_capacity(span + DIRECT_ALIGNMENT);
+        let padding = blocks.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+        blocks.resize(padding, 0);
+        match self.read_with(0, &mut blocks, position - skipped as u64, span) {
+            // The disk rejects the alignment.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+                fcntl_setfl(&*self.file, OFlags::empty())?;
+                self.evict();
+                self.read_with(0, buffer, position, length)
+            }
+            result => {
+                let count = result?.saturating_sub(skipped).min(length);
+                let start = blocks.len().min(padding + skipped);
+                buffer.extend_from_slice(&blocks[start..][..count]);
+                Ok(count)
+            }
+        }
+    }
+
+    /// Drops the clean pages, which after a failed sync include those that the disk has refused.
+    fn evict(&self) {
+        self.advise(0, 0, io_api::Advice::DontNeed);
     }
 
     /// Fails with `Unsupported` if the file system lacks one of the flags.
@@ -368,7 +446,7 @@ impl OpenFile {
             match self.read_with(libc::RWF_NOWAIT, &mut byte, at, 1) {
                 // Without `RWF_NOWAIT`, rely on `cachestat` alone.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => cached == Some(true),
-                result => result.is_ok(),
+                result => self.check_cached(at, result).is_ok(),
             }
         };
         let between = (position..end).step_by(PROBE_STRIDE_BYTES as usize).skip(1).map(|at| at - 1);
@@ -470,6 +548,38 @@ mod tests {
         let end = 10 + expected.len() as u64;
         assert_eq!(file.read_cached(&mut buffer, end, 5).expect("the end"), 0);
         assert_eq!(file.length().expect("a length"), end);
+    }
+
+    #[test]
+    fn an_empty_read_is_the_end_only_where_the_size_agrees() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = open(&directory.path().join("f"), true).expect("opens");
+        file.write(&[Bytes::from_static(b"abc")], 0).expect("writes");
+        let kind = |result: io::Result<usize>| result.map_err(|error| error.kind());
+        assert_eq!(kind(file.check_cached(2, Ok(0))), Err(io::ErrorKind::WouldBlock));
+        assert_eq!(kind(file.check_cached(3, Ok(0))), Ok(0));
+        assert_eq!(kind(file.repeat_if_empty(2, || Ok(0))), Err(io::ErrorKind::UnexpectedEof));
+        assert_eq!(kind(file.repeat_if_empty(3, || Ok(0))), Ok(0));
+        let mut counts = 0..;
+        assert_eq!(kind(file.repeat_if_empty(2, || Ok(counts.next().unwrap_or(0)))), Ok(1));
+    }
+
+    #[test]
+    fn an_uncached_file_returns_unsynced_bytes_at_any_alignment() {
+        let program = std::env::current_exe().expect("a path");
+        let build_dir = program.parent().expect("a parent directory");
+        let directory = tempfile::tempdir_in(build_dir).expect("a directory");
+        let path = directory.path().join("f");
+        let content = Vec::from_iter((0..10_000).map(|n| (n % 251) as u8));
+        std::fs::write(&path, &content).expect("writes");
+        let mut file = open(&path, false).expect("opens");
+        file.set_uncached();
+        for (start, length) in [(0, 4_096), (7, 5_000), (9_000, 5_000), (10_000, 1), (10_001, 1)] {
+            let mut buffer = BytesMut::with_capacity(length);
+            assert!(file.read_cached(&mut buffer, start as u64, length).is_err());
+            file.read(&mut buffer, start as u64, length).expect("reads");
+            assert!(buffer.iter().eq(content.iter().skip(start).take(length)), "at {start}");
+        }
     }
 
     #[test]

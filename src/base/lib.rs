@@ -6,6 +6,7 @@
 
 mod address;
 mod blocks;
+mod cluster_time;
 mod compact;
 mod double;
 mod hex;
@@ -30,6 +31,7 @@ pub mod wire;
 
 pub use address::HostPort;
 pub use blocks::Blocks;
+pub use cluster_time::{AnchoredClock, ClusterTime, ExpiryGuard};
 pub use compact::{CompactSort, order_of};
 pub use double::java_double;
 pub use hex::hex;

@@ -132,12 +132,16 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         });
         if requested {
             let status = size.tiering.as_deref().filter(|_| state.has_tags);
+            let damage = (state.has_tags && (size.is_damaged || size.is_checking))
+                .then(|| (LogDir::DAMAGE_TAG, Bytes::from(vec![u8::from(size.is_damaged)])));
             topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
                 offset_lag: size.offset_lag,
                 is_future_key: size.is_future,
-                unknown_tags: UnknownTags(Vec::from_iter(status.map(copy_status))),
+                unknown_tags: UnknownTags(
+                    status.map(copy_status).into_iter().chain(damage).collect(),
+                ),
             });
         }
     }

@@ -1,5 +1,7 @@
 //! DescribeProducers: the producer state of partitions (KIP-664).
 
+mod verify;
+
 use acl::Operation::Read;
 use acl::Resource::Topic;
 use base::{PartitionIndex, SortedMap, SortedSet};
@@ -23,6 +25,10 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeProducersRequest = frame.body()?;
+    if request.topics.first().and_then(verify::requested).is_some() {
+        verify::handle(exchange, request);
+        return Ok(());
+    }
     // A partition is described once: each repeat would list all of its producers again.
     let mut seen: SortedMap<Str, SortedSet<i32>> = SortedMap::new();
     let topics = request.topics.into_iter().map(|mut topic| {

@@ -3,7 +3,8 @@
 mod disk_load;
 mod logs;
 
-use base::{Burst, Duration, SharedMemory, SharedRate};
+use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
+use commitlog::SetAsideFiles;
 use config::BrokerConfig;
 use network::{LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
@@ -44,6 +45,8 @@ pub struct Resources<'a> {
 pub struct Budgets {
     /// Of the logs and their disks.
     pub(crate) logs: LogBudgets,
+    /// `corelane.set.aside.bytes`, and the files that use it.
+    pub set_aside: SetAsideFiles,
     /// The memory for requests and responses.
     pub requests: RequestMemory,
     /// The memory for JoinGroup and SyncGroup requests at their coordinators.
@@ -60,6 +63,10 @@ pub struct Budgets {
     pub follower_throttle: SharedRate,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub directory_moves: SharedRate,
+    /// `corelane.log.scrub.rate`.
+    pub(crate) scrub: SharedRate,
+    /// Other checks and repairs, which get what one cold reader is guaranteed.
+    pub(crate) repairs: SharedRate,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions: FetchCache,
     /// Partitions in the sessions that the broker keeps for consumers without one.
@@ -93,6 +100,7 @@ impl Budgets {
             producer_ids: ProducerIds::default(),
             log_limits: LogLimits::default(),
             logs: LogBudgets::new(resources),
+            set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
             client_usage: NodeUsage::default(),
@@ -104,11 +112,19 @@ impl Budgets {
             leader_throttle: SharedRate::default(),
             follower_throttle: SharedRate::default(),
             directory_moves: SharedRate::new(Burst::Saved(MOVE_SAVINGS)),
+            scrub: fixed_rate(settings.corelane_log_scrub_rate),
+            repairs: fixed_rate(settings.corelane_cold_read_min_rate),
             remote_tasks: remote_tasks(resources),
             remote_reads: remote_reads(resources).with_windows(windows.clone()),
             windows,
         }
     }
+}
+
+fn fixed_rate(bytes_per_second: i64) -> SharedRate {
+    let rate = SharedRate::default();
+    rate.set_rate(Instant::ZERO, Some(bytes_per_second as f64));
+    rate
 }
 
 fn remote_tasks(resources: Resources<'_>) -> TaskBudgets {

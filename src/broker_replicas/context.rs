@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use base::{Now, PartitionIndex, ShardId, Token, TopicId};
+use base::{ExpiryGuard, Now, PartitionIndex, ShardId, Token, TopicId};
 use io_api::{Effect, Effects};
 use metadata::{Image, Topic};
 use protocol::ErrorCode;
@@ -33,6 +33,11 @@ impl<'a> Context<'a> {
     pub fn reborrow(&mut self) -> Context<'_> {
         let last_topic = Cell::new(None);
         Context { effects: self.effects, mail: self.mail, files: self.files, last_topic, ..*self }
+    }
+
+    /// What must confirm [`Self::now`] before anything is deleted because of its age.
+    pub fn expiry_guard(&self) -> ExpiryGuard {
+        self.view.map(|view| view.time.expiry).unwrap_or_default()
     }
 
     /// Sends a request to a shard, which may be this one.

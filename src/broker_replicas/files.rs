@@ -2,7 +2,7 @@
 
 use base::{Slab, Token};
 use commitlog::{DirectoryStep, JournalStep, LogStep};
-use io_api::{Effects, FileEffect, FileOutcome};
+use io_api::{Effects, FileEffect, FileOutcome, ReadRetries};
 use shard_messages::{Message, PartitionKey};
 
 /// A few for each partition that opens or closes.
@@ -16,6 +16,8 @@ pub enum FileStep {
     Directory(u16, DirectoryStep),
     /// The free space and the reserve of the log directory with this index.
     Reserve(u16, ReserveStep),
+    /// The records that are set aside in the log directory with this index.
+    SetAside(u16),
     /// Of a coordinator that loads, by its partition and its tag.
     Load(PartitionKey, u64),
     /// A read of the dead-letter task with this token.
@@ -25,6 +27,10 @@ pub enum FileStep {
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
     Tiering(TieringStep),
+    /// A read that checks a segment.
+    Check {
+        is_scrub: bool,
+    },
 }
 
 /// A file effect for the remote log metadata.
@@ -84,11 +90,12 @@ pub enum MoveStep {
 #[derive(Debug)]
 pub struct PendingFileSteps {
     steps: Slab<FileStep>,
+    reads: ReadRetries,
 }
 
 impl Default for PendingFileSteps {
     fn default() -> Self {
-        Self { steps: Slab::new(FILE_STEPS_MAX) }
+        Self { steps: Slab::new(FILE_STEPS_MAX), reads: ReadRetries::default() }
     }
 }
 
@@ -101,7 +108,21 @@ impl PendingFileSteps {
         effect: FileEffect<T>,
         name: impl FnOnce(T) -> FileStep,
     ) {
-        effects.file(effect.map(|step| self.register(name(step))));
+        let effect = effect.map(|step| self.register(name(step)));
+        self.reads.observe(&effect);
+        effects.file(effect);
+    }
+
+    /// Returns whether the outcome is that of a short read, and another one will replace it.
+    #[inline(always)]
+    pub fn reads_again(
+        &mut self,
+        effects: &mut Effects<Message>,
+        token: Token,
+        outcome: &mut FileOutcome,
+    ) -> bool {
+        matches!(outcome, FileOutcome::Read(_))
+            && self.reads.follow_up(token, outcome).map(|read| effects.file(read)).is_some()
     }
 
     /// The token for an effect that the caller submits.

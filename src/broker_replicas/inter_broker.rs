@@ -47,11 +47,13 @@ pub enum Channel {
     Rebuild,
     /// Offset lookups of followers whose fetch offset is out of range.
     OutOfRange,
+    /// Fetches for damaged logs, and reports of damage to leaders.
+    Repair,
 }
 
 impl Channel {
     /// In the order of their discriminants.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Fetcher,
         Self::CatchUp,
         Self::Markers,
@@ -65,6 +67,7 @@ impl Channel {
         Self::RemoteMetadataReads,
         Self::Rebuild,
         Self::OutOfRange,
+        Self::Repair,
     ];
 
     /// Connections per broker. A transaction request waits for replication; with several
@@ -78,7 +81,8 @@ impl Channel {
             | Self::LogStarts
             | Self::RemoteMetadataReads
             | Self::Rebuild
-            | Self::OutOfRange => 1,
+            | Self::OutOfRange
+            | Self::Repair => 1,
             Self::Markers | Self::Verification | Self::DeadLetters | Self::RemoteMetadataWrites => {
                 4
             }
@@ -90,9 +94,12 @@ impl Channel {
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
-            Self::Fetcher | Self::CatchUp | Self::LogStarts | Self::Rebuild | Self::OutOfRange => {
-                format!("broker-{node}-fetcher").into()
-            }
+            Self::Fetcher
+            | Self::CatchUp
+            | Self::LogStarts
+            | Self::Rebuild
+            | Self::OutOfRange
+            | Self::Repair => format!("broker-{node}-fetcher").into(),
             Self::Markers | Self::Verification | Self::Handover => {
                 format!("broker-{node}-txn").into()
             }

@@ -24,6 +24,7 @@ pub mod mail;
 pub mod part_results;
 pub mod producer_ids;
 pub mod rejections;
+pub mod repair;
 pub mod replicas;
 pub mod replication;
 pub mod setup;

@@ -6,6 +6,9 @@
 //! rejected batch for delivered. A log that knows it returns OUT_OF_ORDER_SEQUENCE_NUMBER, and
 //! librdkafka then bumps its epoch, which duplicates the batches in flight to other partitions. So
 //! these batches get a retriable error instead, until the producer resends the rejected one.
+//!
+//! The rejection may also be that of a previous leader, which this broker cannot know. So after a
+//! change of leader, a batch that leaves a gap gets one retriable error too.
 
 use std::hash::Hash;
 
@@ -122,6 +125,27 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
         Some(Appended::rejected(error, Some(message)))
     }
 
+    /// The result of a batch that skips sequences after `last`, if the producer may still resend
+    /// those. One that resends this batch instead has shown that it will not.
+    pub(crate) fn check_gap(
+        &self,
+        at: (S, P),
+        batch: BatchSequence,
+        last: i32,
+    ) -> Option<Appended> {
+        let is_first_attempt = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
+            Some(it) => {
+                it.epoch < batch.epoch || (it.epoch == batch.epoch && it.first != batch.first)
+            }
+            None => self.entries.len() < self.limit,
+        };
+        (is_first_attempt && is_later(batch.first, last)).then(|| {
+            let message =
+                "an earlier batch of this producer has not reached this leader".to_owned();
+            Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message))
+        })
+    }
+
     /// A batch was accepted, so its producer is in order again.
     pub fn clear(&mut self, now: Instant, at: (S, P), batch: BatchSequence) {
         self.entries.remove(&(at.0, at.1, batch.producer_id));
@@ -155,10 +179,8 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
 impl Rejection {
     /// Whether the batch comes later than the one to resend, and [`BLOCK_TIME`] has not elapsed.
     fn blocks(&self, now: Instant, batch: BatchSequence) -> bool {
-        // Sequences wrap at 2^31.
-        let distance = batch.first.wrapping_sub(self.first) & i32::MAX;
         self.epoch == batch.epoch
-            && (1..1 << 30).contains(&distance)
+            && is_later(batch.first, self.first)
             && now < self.rejected_at + BLOCK_TIME
     }
 
@@ -166,6 +188,11 @@ impl Rejection {
     fn precedes(&self, batch: BatchSequence) -> bool {
         self.epoch == batch.epoch && self.next == batch.first
     }
+}
+
+/// Sequences wrap at 2^31.
+fn is_later(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use base::{Instant, Random, Token};
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
 use broker_replicas::inter_broker::InterBrokerClient;
+use broker_replicas::repair::Repairs;
 use broker_replicas::replicas::ReplicaManager;
 use broker_replicas::replication::{
     AlterPartitionManager, LogStartPoller, ReplicaFetcher, Resignations,
@@ -62,6 +63,7 @@ pub(super) struct Router {
     log_starts: LogStartPoller,
     alter_partition: AlterPartitionManager,
     resignations: Resignations,
+    repairs: Box<Repairs>,
     client: InterBrokerClient,
     lifecycle: Lifecycle,
     acceptor: Acceptor,
@@ -101,6 +103,7 @@ impl Router {
             log_starts: LogStartPoller::default(),
             alter_partition: AlterPartitionManager::default(),
             resignations: Resignations::default(),
+            repairs: Box::new(Repairs::new(setup, random.fork("scrub"))),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
                 .with_log_limits(&setup.budgets.log_limits)
                 .with_sasl(&setup.sasl)
@@ -230,6 +233,7 @@ impl Router {
         }
         if self.background.begin_visit(cx.now.mono) {
             self.log_starts.process_responses(cx, &mut self.client, &mut self.replicas);
+            self.advance_repairs(cx);
             self.route_transaction_results(cx);
             self.route_share_results(cx);
             self.coordinators.end_of_turn(cx, &mut self.replicas.coordinator_logs());
@@ -279,6 +283,11 @@ impl Router {
         if self.replicas.has_isr_changes() && self.alter_partition.is_idle() {
             self.alter_partition.send(cx, self.replicas.take_isr_changes());
         }
+        if self.may_resign()
+            && let Some((key, request)) = self.repairs.succession.take_request()
+        {
+            self.alter_partition.hand_over(cx, key, request);
+        }
         if self.may_resign() {
             let changes = self.resignations.due(cx, self.replicas.logs());
             if !changes.is_empty() {
@@ -325,7 +334,10 @@ impl Router {
     }
 
     #[inline(always)]
-    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
+    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, token: Token, mut outcome: FileOutcome) {
+        if cx.files.reads_again(cx.effects, token, &mut outcome) {
+            return;
+        }
         let step = cx.files.done(token);
         if !matches!(step, FileStep::Replica(_)) {
             self.background.wake();
@@ -344,9 +356,11 @@ impl Router {
                 let event = self.log_dir_manager.on_reserve_file(cx, index, (step, outcome));
                 self.route_log_dir_events(cx, event);
             }
+            FileStep::SetAside(index) => self.log_dir_manager.on_set_aside_file(cx, index, outcome),
             FileStep::DeadLetters(task) => {
                 self.dead_letters.on_file_read(task, outcome.read().ok())
             }
+            FileStep::Check { is_scrub } => self.repairs.on_read(is_scrub, outcome.read()),
             FileStep::Tiering(step) => self.tiering().on_file(cx, step, outcome),
             FileStep::Space(id, index) => {
                 let (handlers, node) = self.handlers();
@@ -424,6 +438,7 @@ impl Router {
             self.tiering_timer(now),
             self.log_starts.next_timer().filter(|_| self.lifecycle.is_active()),
             self.alter_partition.next_timer(),
+            self.repairs.next_timer().filter(|_| self.lifecycle.is_active()),
             self.resignations.next_timer().filter(|_| self.may_resign()),
             self.log_dir_manager.next_timer(),
             self.acceptor.next_timer(),

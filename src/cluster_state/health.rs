@@ -67,6 +67,8 @@ pub struct LogDir {
     pub replicas: usize,
     /// Its current replicas if it is full, and otherwise none.
     pub blocked: SortedSet<PartitionId>,
+    /// Its replicas with corrupt or missing records.
+    pub damaged: SortedSet<PartitionId>,
 }
 
 /// A broker that is registered or has replicas.
@@ -99,6 +101,8 @@ pub struct Nodes {
     pub brokers: SortedMap<i32, BrokerHealth>,
     /// The controllers.
     pub quorum: QuorumHealth,
+    /// The nodes whose clocks disagree with the others, and the milliseconds that each is ahead.
+    pub clock_skews: SortedMap<i32, i64>,
 }
 
 /// The kinds of problems. The most urgent are ordered first.
@@ -111,9 +115,11 @@ enum Kind {
     UnreachableBroker,
     OfflineDirectory,
     FullDirectory,
+    DamagedReplica,
     UnderReplicated,
     DownBroker,
     LaggingVoter,
+    WrongClock,
 }
 
 /// Something that is wrong with a cluster.
@@ -184,13 +190,16 @@ impl LogDir {
     /// The tagged field of DescribeLogDirs by which Corelane marks a full directory. Other clients
     /// skip it, and Kafka counts its tags from 0.
     pub const FULL_TAG: u32 = 10_406;
+    /// The tagged field of a partition there: an INT8 that is 1 if the replica is damaged, and 0 if
+    /// it only has pending checks.
+    pub const DAMAGE_TAG: u32 = 10_408;
 }
 
 impl Nodes {
     /// For a caller that has only the metadata, and takes these brokers to be up.
     pub fn of_unfenced(brokers: Vec<i32>) -> Self {
         let brokers = brokers.into_iter().map(|id| (id, BrokerHealth::Up(Vec::new())));
-        Self { brokers: brokers.collect(), quorum: QuorumHealth::Unknown }
+        Self { brokers: brokers.collect(), ..Self::default() }
     }
 
     /// Counts a partition's replicas. `online_isr` omits those in offline directories. A dead
@@ -254,6 +263,14 @@ impl Nodes {
         for (id, broker) in &self.brokers {
             match broker {
                 BrokerHealth::Up(directories) => {
+                    let mut damaged = Examples::default();
+                    for (topic, index) in directories.iter().flat_map(|it| &it.damaged) {
+                        damaged.add(topic, *index);
+                    }
+                    if damaged.count > 0 {
+                        let Problem { kind, message } = damaged.problem(Kind::DamagedReplica);
+                        add(kind, format!("broker {id} has {message}"));
+                    }
                     for it in directories.iter().filter(|it| !it.is_online || it.is_full) {
                         let (kind, state) = match it.is_online {
                             true => (Kind::FullDirectory, "full"),
@@ -265,6 +282,14 @@ impl Nodes {
                 BrokerHealth::Unreachable(message) => add(Kind::UnreachableBroker, message.clone()),
                 BrokerHealth::Down => add(Kind::DownBroker, format!("broker {id} is down")),
             }
+        }
+        for (id, ahead_ms) in &self.clock_skews {
+            let side = if *ahead_ms < 0 { "behind" } else { "ahead of" };
+            let seconds = (ahead_ms.unsigned_abs() + 500) / 1_000;
+            add(
+                Kind::WrongClock,
+                format!("the clock of node {id} is {seconds} s {side} the others"),
+            );
         }
         problems
     }
@@ -305,8 +330,10 @@ impl Assessment {
             Kind::OfflineDirectory => "Log directory offline".to_owned(),
             Kind::FullDirectory => "Log directory full".to_owned(),
             Kind::UnderReplicated => "Under-replicated".to_owned(),
+            Kind::DamagedReplica => "Damaged replicas".to_owned(),
             Kind::DownBroker => format!("{count} down"),
             Kind::LaggingVoter => "Controller down".to_owned(),
+            Kind::WrongClock => "Clocks disagree".to_owned(),
         }
     }
 }
@@ -335,6 +362,7 @@ impl Examples {
             Kind::Offline => "without a reachable leader",
             Kind::UnderMinIsr => "below min.insync.replicas",
             Kind::FullLeader => "with a leader on a full disk",
+            Kind::DamagedReplica => "with a damaged log",
             _ => "under-replicated",
         };
         let names = self.own.iter().chain(&self.internal).take(EXAMPLES_MAX);
@@ -355,7 +383,7 @@ mod tests {
         let mut brokers = SortedMap::from([1, 2, 3].map(|id| (id, BrokerHealth::Up(Vec::new()))));
         brokers.insert(4, BrokerHealth::Unreachable("broker 4: refused".to_owned()));
         brokers.insert(5, BrokerHealth::Down);
-        Nodes { brokers, quorum: QuorumHealth::Led(Vec::new()) }
+        Nodes { brokers, quorum: QuorumHealth::Led(Vec::new()), ..Nodes::default() }
     }
 
     #[test]

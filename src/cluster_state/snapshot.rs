@@ -22,6 +22,8 @@ pub struct Snapshot {
     pub brokers: Vec<BrokerStatus>,
     /// The voters that are down or behind. None if the quorum was not described.
     pub lagging_voters: Option<Vec<i32>>,
+    /// As in [`crate::Nodes::clock_skews`].
+    pub clock_skews: SortedMap<i32, i64>,
     /// By group id.
     pub groups: SortedMap<String, Coordinated<Group>>,
     /// Their ids in the order of [`Snapshot::rank_groups`].

@@ -2,6 +2,7 @@
 //!
 //! `selection` decides whether a log is due. `round` takes the segments through their stages,
 //! `scan` processes the batches that it reads, and the other modules decide about single records.
+//! A round also installs the replacement of a damaged segment, which `patch` writes.
 
 mod budget;
 mod filter;
@@ -9,6 +10,7 @@ mod key;
 mod offset_map;
 mod ordered;
 mod output;
+mod patch;
 mod round;
 mod scan;
 mod selection;
@@ -16,7 +18,7 @@ mod selection;
 mod tests;
 mod transactions;
 
-use base::{Instant, Loan, Now, Offset, SharedRate};
+use base::{ExpiryGuard, Instant, Loan, Now, Offset, SharedRate};
 use bytes::Bytes;
 use io_api::{FileEffect, FileOutcome, IoError, IoResult};
 use records::{BatchHeader, HEADER_BYTES};
@@ -24,6 +26,7 @@ use records::{BatchHeader, HEADER_BYTES};
 use crate::aborted::Aborted;
 use crate::config::LogConfig;
 use crate::deleter::SegmentDeleter;
+use crate::integrity::Integrity;
 use crate::producers::Producers;
 use crate::sealer::Sealer;
 use crate::searcher::Searcher;
@@ -37,6 +40,8 @@ pub(crate) use key::{KeyHash, KeyHasher};
 pub(crate) use offset_map::OffsetMap;
 pub(crate) use ordered::{Corruption, KeyedRecord, Ordered, OrderedKeys, check_offsets};
 pub(crate) use output::CleanedSegment;
+pub use patch::CopiedBatches;
+pub(crate) use patch::{Patch, is_intact};
 pub(crate) use transactions::{Fate, OpenTransactions};
 
 use round::Round;
@@ -87,6 +92,7 @@ pub(crate) struct Cleaner {
 
 /// The components that cleaning reads, or updates when it replaces segments.
 pub(crate) struct CleanerContext<'a> {
+    pub(crate) expiry: ExpiryGuard,
     pub(crate) config: &'a LogConfig,
     pub(crate) producers: &'a Producers,
     pub(crate) sealer: &'a Sealer,
@@ -95,6 +101,7 @@ pub(crate) struct CleanerContext<'a> {
     pub(crate) deleter: &'a mut SegmentDeleter,
     pub(crate) searcher: &'a mut Searcher,
     pub(crate) tail: &'a mut Tail,
+    pub(crate) integrity: &'a mut Integrity,
     pub(crate) is_log_deleted: bool,
 }
 
@@ -200,8 +207,37 @@ impl Cleaner {
             end == 0 || dirty.end <= up_to.min(cx.sealer.sealed_end(cx.segments)),
             "compaction covers only sealed segments below the last stable offset"
         );
-        self.round = Some(Box::new(Round::new(now, cx.segments, dirty, high_watermark, limits)));
+        self.round =
+            Some(Box::new(Round::new(now, cx.expiry, cx.segments, dirty, high_watermark, limits)));
         self.advance(now, cx, out, events);
+    }
+
+    /// Starts a round that replaces one damaged segment.
+    pub(crate) fn repair(
+        &mut self,
+        now: Now,
+        patch: Patch,
+        rate: SharedRate,
+        out: &mut LogEffects,
+    ) {
+        // The other replica may have records that were already compacted here.
+        self.truncate_to(patch.remaining.start);
+        self.round = Some(Box::new(Round::repairing(now, patch, rate, out)));
+    }
+
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.is_repair())
+    }
+
+    pub(crate) fn waiting_patch(&self) -> Option<&Patch> {
+        self.round.as_ref()?.waiting_patch()
+    }
+
+    /// [`Self::advance`] must follow.
+    pub(crate) fn supply(&mut self, cx: &CleanerContext<'_>, batches: CopiedBatches) {
+        if let Some(patch) = self.round.as_mut().and_then(|round| round.patch_mut()) {
+            patch.supply(cx, batches, self.first_dirty.is_some());
+        }
     }
 
     /// Takes an outcome of the round. [`Self::advance`] follows, unless the log fails.
@@ -224,7 +260,10 @@ impl Cleaner {
     ) {
         let Some(round) = &mut self.round else { return };
         let is_finished = round.advance(now, cx, out);
-        self.uncleanable = round.take_uncleanable().or(self.uncleanable);
+        if let Some(base) = round.take_uncleanable() {
+            self.uncleanable = Some(base);
+            cx.integrity.suspects.insert(base);
+        }
         if is_finished {
             let first_dirty = round.report(cx.segments);
             (self.first_dirty, self.round) = (first_dirty.or(self.first_dirty), None);

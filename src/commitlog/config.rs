@@ -20,6 +20,9 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
     pub file_delete_delay: Duration,
+    /// Whether records are promised to survive a power loss. Recovery then bypasses the page cache,
+    /// which can hold the pages of a failed sync.
+    pub is_durable: bool,
     /// `retention.ms`; `None` is unlimited.
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` is unlimited.
@@ -42,6 +45,10 @@ pub struct LogConfig {
     pub tiering: Tiering,
     /// Whether the broker has remote storage, so that the topic can be tiered at any time.
     pub may_become_tiered: bool,
+    /// `remote.log.delete.on.disable`, without which tiering cannot have been turned off.
+    pub may_have_been_tiered: bool,
+    /// Whether other replicas can restore missing segments. See [`crate::Log::set_replicated`].
+    pub is_replicated: bool,
     /// The sizes of its reads and slices of work. They are fixed when the log opens.
     pub tuning: Tuning,
 }
@@ -81,6 +88,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             file_delete_delay: Duration::from_secs(60),
+            is_durable: false,
             retention_ms: Some(7 * 24 * 3600 * 1000),
             retention_bytes: None,
             delete_by_retention: true,
@@ -92,6 +100,8 @@ impl Default for LogConfig {
             producer_id_expiration_ms: 24 * 3600 * 1000,
             tiering: Tiering::Off,
             may_become_tiered: false,
+            may_have_been_tiered: false,
+            is_replicated: false,
             tuning: Tuning::DEFAULT,
         }
     }

@@ -6,13 +6,15 @@ use std::path::PathBuf;
 
 use base::{Offset, SortedMap, TopicId, TopicPartition};
 use io_api::{
-    DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, Tunable, Tuning,
+    DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind,
+    ListedSizes, Tunable, Tuning,
 };
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
 use crate::journal::{Replay, ReplayStep, is_journal_name};
 use crate::names::{self, DirectoryName, parse_directory_name};
+use crate::set_aside::SetAsideFile;
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
@@ -115,6 +117,8 @@ pub struct FoundDirectory {
     pub logs: Vec<(TopicPartition, Option<TopicId>)>,
     /// The future replicas.
     pub futures: Vec<FoundFuture>,
+    /// The files with truncated committed records.
+    pub set_aside: Vec<SetAsideFile>,
 }
 
 /// A future replica, which is to replace a log in another log directory.
@@ -144,6 +148,9 @@ pub struct Renaming {
 pub struct Directory {
     path: PathBuf,
     reading: Option<Reading>,
+    sizes: ListedSizes,
+    /// What the read of a checkpoint or of the clean shutdown marker must return.
+    expected: Option<ExpectedRead>,
     tuning: Tuning,
     found: FoundDirectory,
     /// Directories of deleted logs that an earlier process has left.
@@ -207,6 +214,8 @@ impl Directory {
         Self {
             path,
             reading: Some(Reading::Listing),
+            sizes: ListedSizes::default(),
+            expected: None,
             tuning,
             found: FoundDirectory::default(),
             deleted: Vec::new(),
@@ -373,6 +382,7 @@ impl Directory {
         events: &mut Vec<DirectoryEvent>,
     ) -> Result<(), IoError> {
         let reading = self.reading.expect("the directory is being read");
+        let outcome = ExpectedRead::check(self.expected.take(), outcome);
         let next = match reading {
             Reading::Listing => {
                 self.on_listing(outcome)?;
@@ -399,7 +409,7 @@ impl Directory {
             }
         };
         self.reading = Some(Reading::Checkpoint(next));
-        self.read_file(Step::Open, next.file_name(), out);
+        self.read_listed(next.file_name(), out);
         Ok(())
     }
 
@@ -437,11 +447,16 @@ impl Directory {
         }
         self.reading = Some(match in_flight + end - started {
             0 => {
-                self.read_file(Step::Open, CLEAN_SHUTDOWN, out);
+                self.read_listed(CLEAN_SHUTDOWN, out);
                 Reading::CleanShutdown
             }
             in_flight => Reading::TopicIds { started: end, in_flight },
         });
+    }
+
+    fn read_listed(&mut self, name: &str, out: &mut Out) {
+        self.read_file(Step::Open, name, out);
+        self.expected = out.last().and_then(|read| self.sizes.observe(read));
     }
 
     fn read_file(&self, step: Step, name: &str, out: &mut Out) {
@@ -451,6 +466,8 @@ impl Directory {
 
     fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         let entries = outcome.listed()?;
+        self.sizes = ListedSizes::new(&self.path, &entries);
+        self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
         let journals = self.journals(&entries);
         let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {
@@ -475,7 +492,7 @@ impl Directory {
             }
         }
         if !journals.is_empty() {
-            self.replay = Some(Replay::new(journals, logs, self.tuning));
+            self.replay = Some(Replay::new(journals, self.sizes.clone(), logs, self.tuning));
         }
         Ok(())
     }

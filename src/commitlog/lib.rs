@@ -25,6 +25,7 @@ mod epochs;
 mod eviction;
 mod index;
 mod index_writer;
+mod integrity;
 mod journal;
 mod lifecycle;
 mod log;
@@ -39,7 +40,9 @@ mod scan;
 mod sealer;
 mod searcher;
 mod segment;
+mod segment_check;
 mod segments;
+mod set_aside;
 mod step;
 mod syncer;
 mod tail;
@@ -55,7 +58,7 @@ pub use checkpoint_format::{
     BadFile, MetaProperties, format_clean_shutdown, format_epochs, format_offsets,
     parse_clean_shutdown, parse_epochs, parse_offsets,
 };
-pub use cleaner::{Cleanable, CleaningLimits};
+pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches};
 pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
@@ -67,7 +70,7 @@ pub use journal::{
 pub use lifecycle::LogState;
 pub use log::{
     AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, Log, NextSegment,
-    OffsetOutOfRange,
+    OffsetOutOfRange, ReplicaCopy,
 };
 pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,
@@ -80,5 +83,7 @@ pub use reader::{Read, ReadPlan, ReadRequest};
 pub use recovery_case::{Case, Cases};
 pub use restart::{BadRestartPoint, RestartPoint};
 pub use searcher::ReadError;
+pub use segment_check::{CheckReason, SegmentCheck};
+pub use set_aside::{SetAsideFile, SetAsideFiles};
 pub use step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Ticket};
 pub use syncer::{PendingEntry, SyncNeed};

@@ -228,7 +228,7 @@ impl Operation {
         match self {
             Self::Recovering(recovery) => !recovery.is_stalled(),
             Self::Draining(_) => false,
-            Self::Truncating(truncation) => !truncation.is_stalled(),
+            Self::Truncating(truncation) => !truncation.is_stalled() && !truncation.is_done(),
             Self::Renaming(rename) => !rename.is_stalled() && !rename.is_done(),
         }
     }

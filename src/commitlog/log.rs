@@ -5,15 +5,18 @@
 
 mod append;
 mod caches;
+mod checks;
 mod future_replica;
 mod group_commit;
 mod invariants;
 mod maintenance;
 mod operations;
 mod read;
+mod repair;
+mod set_aside;
 mod tiering;
 
-use base::{Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
+use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
 use io_api::{FileOutcome, IoError, IoErrorKind};
 
 use crate::aborted::Aborted;
@@ -26,6 +29,7 @@ use crate::deleter::SegmentDeleter;
 use crate::epoch_cache::EpochCache;
 use crate::eviction::Eviction;
 use crate::index_writer::IndexWriter;
+use crate::integrity::Integrity;
 use crate::lifecycle::{Deletion, Input, Lifecycle, LogState, Operation};
 use crate::producers::Producers;
 use crate::recovery::Recovery;
@@ -43,6 +47,8 @@ pub use append::{AppendError, AppendInfo};
 pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 use maintenance::Pacing;
+pub use repair::ReplicaCopy;
+use set_aside::Committed;
 pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
@@ -77,8 +83,10 @@ pub struct Log {
     cache_allowance: CacheAllowance,
     searcher: Searcher,
     cleaner: Cleaner,
+    integrity: Integrity,
     deleter: SegmentDeleter,
     pacing: Pacing,
+    expiry: ExpiryGuard,
     eviction: Eviction,
     uploads: UploadLoader,
     highest_remote: Option<Offset>,
@@ -88,6 +96,8 @@ pub struct Log {
     epoch_of_failed_checks: Option<LeaderEpoch>,
     /// What the running truncation continues from.
     restart: Option<Box<RestartPoint>>,
+    /// The committed records that it removes.
+    committed: Option<Box<Committed>>,
     /// Whether a full disk may have left the active segment without its file.
     was_creation_refused: bool,
     /// Whether deleted files are unlinked without waiting for `file.delete.delay.ms`.
@@ -145,14 +155,17 @@ impl Log {
             cache_allowance: CacheAllowance::new(None, tuning),
             searcher: Searcher::new(tuning),
             cleaner: Cleaner::default(),
+            integrity: Integrity::default(),
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
+            expiry: ExpiryGuard::Off,
             eviction: Eviction::default(),
             uploads: UploadLoader::default(),
             highest_remote: None,
             last_expired_remote: None,
             epoch_of_failed_checks: None,
             restart: None,
+            committed: None,
             was_creation_refused: false,
             needs_space: false,
             retry_at: None,
@@ -189,11 +202,8 @@ impl Log {
             Step::TransactionIndex(base) => self.on_aborted_written(now, base, outcome.done(), out),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out),
             Step::Search(token) => {
-                let (read, is_deleted) = ((token, outcome.read()), self.lifecycle.is_deleted());
-                self.searcher
-                    .on_read(&mut self.segments, read, is_deleted, out, events)
-                    .map(|()| self.limit_caches())
-                    .map_err(Failure::Io)
+                let read = self.check_search_read(token, outcome.read());
+                self.on_search_read(token, read, out, events)
             }
             Step::Upload => self.on_upload_read(now, outcome.read(), out, events),
             Step::Clean => self.on_cleaning(now, outcome, out, events),
@@ -210,6 +220,7 @@ impl Log {
                 .on_unlinked(self.segments.partition(), outcome.done())
                 .map_err(Failure::Io),
             Step::Truncate => self.on_truncation_step(now, outcome.done(), out, events),
+            Step::SetAside => self.on_set_aside(now, outcome, out, events),
             Step::Rename => self.on_rename_step(now, outcome.done(), out, events),
             Step::DeleteLog => self.on_deletion_step(now, outcome.done(), out, events),
         };
@@ -277,7 +288,9 @@ impl Log {
         self.searcher = Searcher::new(self.segments.tuning());
         self.uploads = UploadLoader::default();
         self.cleaner.abandon();
+        self.integrity = Integrity::default();
         self.deleter.abandon();
+        self.committed = None;
         self.retry_at = None;
     }
 
@@ -316,10 +329,11 @@ impl Log {
 
     /// Applies new settings. The log keeps the tuning with which it was created.
     pub fn set_config(&mut self, config: LogConfig) {
-        if !config.compact {
+        if !config.compact && !self.is_repairing() {
             self.cleaner.abort();
         }
-        self.config = LogConfig { tuning: self.config.tuning, ..config };
+        let LogConfig { tuning, is_replicated, .. } = self.config;
+        self.config = LogConfig { tuning, is_replicated, ..config };
         if self.state() == LogState::Open {
             self.apply_tiering_config();
         }

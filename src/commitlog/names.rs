@@ -30,6 +30,8 @@ pub const FUTURE_MARKER: &str = "00000000000000000000.moving.deleted";
 
 const DELETE_SUFFIX: &str = "-delete";
 const FUTURE_SUFFIX: &str = "-future";
+pub(crate) const SET_ASIDE_SUFFIX: &str = ".set-aside";
+pub(crate) const UNCONFIRMED_SUFFIX: &str = ".unconfirmed";
 const OFFSET_DIGITS: usize = 20;
 /// Kafka's limit for a file name.
 const NAME_BYTES_MAX: usize = 255;
@@ -106,12 +108,32 @@ pub fn future_directory_name(partition: &TopicPartition, unique: Uuid) -> Option
     (name.len() <= NAME_BYTES_MAX).then_some(name)
 }
 
+/// The name of a file with records of the segment at `base`, which were truncated at `time_ms`.
+pub(crate) fn set_aside_name(
+    partition: &TopicPartition,
+    base: Offset,
+    time_ms: i64,
+    suffix: &str,
+) -> String {
+    name_with_topic(partition, &format!("{:020}.{time_ms}{suffix}", base.0))
+}
+
+/// The time in a [`set_aside_name`].
+pub(crate) fn parse_set_aside_name(name: &str) -> Option<i64> {
+    let stem = name.strip_suffix(SET_ASIDE_SUFFIX).or(name.strip_suffix(UNCONFIRMED_SUFFIX))?;
+    stem.rsplit_once('.')?.1.parse().ok()
+}
+
 fn hex(unique: Uuid) -> String {
     format!("{:032x}", u128::from_be_bytes(unique.0))
 }
 
 fn suffixed_name(partition: &TopicPartition, unique: Uuid, extension: &str) -> String {
-    let tail = format!("-{}.{}{extension}", partition.partition, hex(unique));
+    name_with_topic(partition, &[&hex(unique), extension].concat())
+}
+
+fn name_with_topic(partition: &TopicPartition, ending: &str) -> String {
+    let tail = format!("-{}.{ending}", partition.partition);
     let room = NAME_BYTES_MAX.saturating_sub(tail.len());
     let topic: String = partition.topic.chars().take(room).collect();
     format!("{topic}{tail}")

@@ -35,6 +35,8 @@ const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
 /// How many producers outlast an expiry check although their last timestamp has expired. A new
 /// replica or a replay makes all producers of a log look active, and they must not fill it.
 const BACKDATED_MAX: usize = 1_000;
+/// How far a timestamp can be ahead of its write: the default of `message.timestamp.after.max.ms`.
+const AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
@@ -117,6 +119,7 @@ impl Producers {
     /// an offset was written. `previous` is the state before a truncation.
     pub(crate) fn estimate_write_times(
         &mut self,
+        now_ms: i64,
         previous: &Self,
         modified_ms: impl Fn(Offset) -> i64,
     ) {
@@ -125,6 +128,10 @@ impl Producers {
             let state = entry.state(*id);
             entry.written_ms = match previous.entries.get(id) {
                 Some(known) if known.state(*id) == state => known.written_ms,
+                // The kernel dated the file, so its clock may have been behind the cluster's.
+                _ if state.last_timestamp.saturating_sub(log_modified_ms) > AHEAD_MS_MAX => {
+                    state.last_timestamp.min(now_ms)
+                }
                 // A marker may follow the last record. It has the time of a broker.
                 _ => modified_ms(state.last_offset).max(state.last_timestamp.min(log_modified_ms)),
             };

@@ -9,9 +9,11 @@ mod completion;
 mod gap;
 mod indexes;
 mod listing;
+mod missing;
 mod producers;
 mod rebuild;
 mod remote;
+mod rewrite;
 mod swap;
 mod walk;
 
@@ -19,9 +21,12 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 
-use base::{Now, Offset};
+use base::{Now, Offset, SortedSet};
 use bytes::Bytes;
-use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
+use io_api::{
+    DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult,
+    ListedSizes,
+};
 use records::BatchHeader;
 
 use crate::aborted::{self, Aborted};
@@ -43,6 +48,7 @@ use indexes::IndexStage;
 use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
 use remote::RestartStage;
+use rewrite::RewriteStage;
 use swap::{Swap, SwapProgress};
 use walk::Walk;
 
@@ -72,6 +78,8 @@ pub(crate) struct Recovered {
     pub(crate) flushed_end_offset: Offset,
     /// Files that were renamed to `.deleted`, and must be unlinked later.
     pub(crate) deleted_files: Vec<FileRef>,
+    /// The segments that must be checked for a gap after them.
+    pub(crate) unchecked_ends: SortedSet<Offset>,
     pub(crate) cases: Cases,
 }
 
@@ -97,6 +105,9 @@ pub(crate) struct Recovery {
     found: Checkpoints,
     waits_for_space: bool,
     in_flight: usize,
+    sizes: ListedSizes,
+    /// What the read in flight must return. Less would look like a torn or damaged file.
+    expected: Option<ExpectedRead>,
     stage: Stage,
     waiting: VecDeque<SegmentFiles>,
     has_metadata: bool,
@@ -113,6 +124,10 @@ pub(crate) struct Recovery {
     deleted_files: Vec<FileRef>,
     /// Files to remove before the log opens, because a new segment could reuse their names.
     leftovers: Vec<String>,
+    /// The base offsets of indexes without a segment.
+    orphans: SortedSet<Offset>,
+    /// The log start offset, if it stays although its segment may be missing.
+    kept_start: Option<Offset>,
     /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
@@ -151,6 +166,7 @@ enum Stage {
     Indexes(IndexStage),
     LoadingFirst(Box<Walk>),
     Walking(Box<Walk>),
+    Rewriting(Box<Walk>, RewriteStage),
     /// A gap follows this segment, whose `.timeindex` is being read.
     CheckingGap(Box<Walk>),
     /// The log ends in this segment, and the later ones are renamed to `.deleted`.
@@ -245,6 +261,8 @@ impl Recovery {
             found,
             waits_for_space: false,
             in_flight: 1,
+            sizes: ListedSizes::default(),
+            expected: None,
             stage,
             waiting: VecDeque::new(),
             has_metadata: false,
@@ -258,6 +276,8 @@ impl Recovery {
             recovered: Vec::new(),
             deleted_files: Vec::new(),
             leftovers: Vec::new(),
+            orphans: SortedSet::new(),
+            kept_start: None,
             must_sync_directory: false,
             cases: Cases::default(),
         }
@@ -275,7 +295,11 @@ impl Recovery {
             return Ok(Progress::NoSpace(None));
         }
         let before = out.len();
+        let outcome = ExpectedRead::check(self.expected.take(), outcome);
         let progress = self.advance(now, outcome, out);
+        for effect in &out[before..] {
+            self.expected = self.sizes.observe(effect);
+        }
         self.in_flight += out.len() - before;
         match progress {
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
@@ -330,6 +354,10 @@ impl Recovery {
                 walk.first_timestamp = header.map(|header| header.max_timestamp);
                 return self.continue_walk(now, walk, out);
             }
+            Stage::Walking(walk) if walk.needs_rewrite(&outcome) => self.begin_rewrite(walk, out),
+            Stage::Rewriting(walk, stage) => {
+                return self.on_rewrite(now, walk, stage, outcome, out);
+            }
             Stage::Walking(mut walk) => {
                 let bytes = outcome.read()?;
                 let config = &self.params.config;
@@ -364,6 +392,7 @@ impl Recovery {
         entries: &[DirectoryEntry],
         out: &mut Out,
     ) -> IoResult<Progress> {
+        self.sizes = ListedSizes::new(&self.params.directory, entries);
         if let Some(mut swap) = Swap::found(&self.params.directory, entries) {
             self.note(Case::CompactionInterrupted, format_args!("{swap}"));
             swap.begin(out);
@@ -564,8 +593,10 @@ impl Recovery {
         recovers: bool,
     ) -> Box<Walk> {
         let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
+        let path = names::segment_file(&self.params.directory, files.base, names::LOG);
         Box::new(Walk {
-            log: FileRef::new(names::segment_file(&self.params.directory, files.base, names::LOG)),
+            uncached: (recovers && self.params.config.is_durable).then(|| FileRef::uncached(&path)),
+            log: FileRef::new(path),
             end: files.base,
             valid_bytes: scanner.position(),
             files,
@@ -576,6 +607,7 @@ impl Recovery {
             first_timestamp: None,
             invalid: None,
             is_index_refused: false,
+            rewritten: None,
             follows,
         })
     }
@@ -592,7 +624,7 @@ impl Recovery {
                 if self.must_write_indexes(&walk) {
                     return Ok(self.write_indexes(walk, out));
                 }
-                let file = walk.log.clone();
+                let file = walk.uncached.as_ref().unwrap_or(&walk.log).clone();
                 out.push(FileEffect::Read { token: STEP, file, position, length });
                 self.stage = Stage::Walking(walk);
                 return Ok(Progress::Pending);

@@ -1,6 +1,6 @@
 //! Decides which segments breach `retention.ms` or `retention.bytes`, or their local variants.
 
-use base::Now;
+use base::{ExpiryGuard, Now};
 
 use crate::config::{LogConfig, Tiering};
 use crate::segments::{Segments, total_bytes};
@@ -32,12 +32,24 @@ impl Limits {
 }
 
 /// How many of the oldest segments have expired. The count may include the active segment.
-pub(crate) fn expired_count(now: Now, segments: &Segments, limits: Limits) -> usize {
-    let by_age = limits.ms.map_or(0, |limit| expired_by_age(now, segments, limit, limits.is_local));
+pub(crate) fn expired_count(
+    now: Now,
+    guard: ExpiryGuard,
+    segments: &Segments,
+    limits: Limits,
+) -> usize {
+    let by_age =
+        limits.ms.map_or(0, |limit| expired_by_age(now, guard, segments, limit, limits.is_local));
     by_age.max(limits.bytes.map_or(0, |limit| expired_by_size(segments, limit)))
 }
 
-fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64, is_local: bool) -> usize {
+fn expired_by_age(
+    now: Now,
+    guard: ExpiryGuard,
+    segments: &Segments,
+    retention_ms: i64,
+    is_local: bool,
+) -> usize {
     let is_expired = |&index: &usize| {
         let largest = match segments.is_active(index) {
             true => segments.active_index().largest().map(|entry| entry.timestamp),
@@ -48,7 +60,7 @@ fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64, is_local: bo
         // modification time of the active segment does not follow its writes.
         let written_by_ms = if segments.is_active(index) { now.wall_ms } else { modified_ms };
         let largest = largest.filter(|largest| !is_local || *largest <= written_by_ms);
-        now.wall_ms.saturating_sub(largest.unwrap_or(modified_ms)) > retention_ms
+        guard.earliest_ms(now).saturating_sub(largest.unwrap_or(modified_ms)) > retention_ms
     };
     (0..segments.len()).take_while(is_expired).count()
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use base::{Offset, Slab, Token};
 use bytes::Bytes;
-use io_api::{FileEffect, FileRef, IoResult, Tunable, Tuning};
+use io_api::{FileEffect, FileRef, IoError, IoResult, Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::index::{self, OffsetEntry};
@@ -44,6 +44,9 @@ pub enum ReadError {
     /// The file has no valid batch there (CORRUPT_MESSAGE).
     #[error("the segment is corrupt at this offset")]
     Corrupt,
+    /// Records are missing, and another replica may still have them.
+    #[error("the log waits for the repair of missing segments")]
+    AwaitsRepair,
 }
 
 /// The first batch that ends at or after an offset.
@@ -64,6 +67,8 @@ pub(crate) struct Searcher {
     /// The search whose batch is being read. It precedes the queue.
     batch_read: Option<Token>,
     cache: PositionCache,
+    /// The segment in which a search has just met an invalid batch.
+    corrupt: Option<Offset>,
 }
 
 /// A search has at most one read in flight.
@@ -104,7 +109,7 @@ impl Searcher {
         // A read can need two results at once, and running searches must not displace them.
         let cache = PositionCache::new(RESULTS_MAX.count(tuning).max(2 * searches_max));
         let searches = Slab::new(searches_max);
-        Self { searches, batch_queue: VecDeque::new(), batch_read: None, cache }
+        Self { searches, batch_queue: VecDeque::new(), batch_read: None, cache, corrupt: None }
     }
 }
 
@@ -236,12 +241,29 @@ impl Searcher {
         Some(Ticket(token))
     }
 
-    /// Takes the outcome of a search's read. With `is_log_deleted` the search ends.
+    /// Fails if a search for an offset has read nothing where its segment has batches.
+    pub(crate) fn require_bytes(
+        &self,
+        segments: &Segments,
+        token: Token,
+        bytes: Bytes,
+    ) -> IoResult<Bytes> {
+        if bytes.is_empty()
+            && let Some(Search::Offset(it)) = self.searches.get(token).and_then(Option::as_deref)
+            && (it.is_walking() && segments.index_of(it.segment()).is_some())
+            && let Next::Read { file, position, .. } = it.next_read(segments)
+        {
+            return Err(IoError::short_read(&file, position));
+        }
+        Ok(bytes)
+    }
+
+    /// Takes the outcome of a search's read. With `is_abandoned` the search ends.
     pub(crate) fn on_read(
         &mut self,
         segments: &mut Segments,
         (token, result): (Token, IoResult<Bytes>),
-        is_log_deleted: bool,
+        is_abandoned: bool,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> IoResult<()> {
@@ -249,7 +271,7 @@ impl Searcher {
         let Some(mut search) = self.take(token) else { return Ok(()) };
         let at = search.segment().and_then(|base| segments.index_of(base));
         let next = match (&mut search, at) {
-            _ if is_log_deleted => Next::SegmentDeleted,
+            _ if is_abandoned => Next::SegmentDeleted,
             (Search::Invalidated(_), _) => search.restart(segments),
             (_, None) => Next::SegmentDeleted,
             (Search::Offset(it), Some(at)) => it.on_read(segments, &mut self.cache, at, &result?),
@@ -274,6 +296,14 @@ impl Searcher {
         }
         self.step(token, search, next, out, events);
         Ok(())
+    }
+
+    pub(crate) fn segment_of(&self, token: Token) -> Option<Offset> {
+        self.searches.get(token)?.as_ref()?.segment()
+    }
+
+    pub(crate) fn take_corrupt(&mut self) -> Option<Offset> {
+        self.corrupt.take()
     }
 
     pub(crate) fn queued_batches(&self) -> usize {
@@ -347,6 +377,9 @@ impl Searcher {
         events: &mut Vec<LogEvent>,
     ) {
         let ticket = Ticket(token);
+        if matches!(next, Next::Corrupt) {
+            self.corrupt = search.segment();
+        }
         let event = match (next, &search) {
             (next @ (Next::Read { .. } | Next::QueueBatch | Next::ScanBatch), _) => {
                 if let Next::Read { file, position, length } = next {

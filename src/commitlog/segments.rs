@@ -424,6 +424,22 @@ impl Segments {
         self.list.push(segment);
     }
 
+    /// Adds a segment without a file for missing records, unless one begins at `base`. Retention
+    /// takes it to be as old as the next one.
+    pub(crate) fn insert_placeholder(&mut self, base: Offset) {
+        let index = self.index_from(base);
+        if self.list[index].base > base {
+            self.list.insert(index, Segment::empty(base, self.list[index].modified_ms));
+        }
+        if index == 0 {
+            self.local_log_start_offset = self.log_start_offset.max(base);
+        }
+    }
+
+    pub(crate) fn lower_first_placeholder(&mut self, base: Offset) {
+        self.list[0] = Segment::empty(base, self.list[0].modified_ms);
+    }
+
     /// Puts a compacted segment in place of those at `indexes`, and returns them.
     pub(crate) fn replace(&mut self, indexes: RangeInclusive<usize>, new: Segment) -> Vec<Segment> {
         debug_assert_eq!(

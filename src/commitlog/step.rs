@@ -56,6 +56,7 @@ pub(crate) enum Step {
     SyncDeletion,
     Unlink,
     Truncate,
+    SetAside,
     Rename,
     DeleteLog,
 }
@@ -124,6 +125,8 @@ pub enum LogEvent {
         /// search can be retried.
         is_corrupt: bool,
     },
+    /// A truncation has removed committed records, and waits for [`crate::Log::finish_truncation`].
+    CommittedRemoved,
     /// [`crate::Log::truncate_to`] is done.
     Truncated {
         /// The end of the log.
@@ -136,6 +139,8 @@ pub enum LogEvent {
     },
     /// A call that returned [`crate::NextSegment::Loading`] can be repeated.
     SegmentPrepared,
+    /// The owner queues this itself, when the log has due checks or damage.
+    NeedsCare,
     /// A cleaning round has ended.
     Cleaned {
         /// Whether the first dirty offset has advanced, so that another round may be due.

@@ -185,6 +185,8 @@ pub struct TopicConfig {
     pub remote_copy_lag_ms: i64,
     /// `remote.log.copy.disable`.
     pub remote_log_copy_disable: bool,
+    /// `remote.log.delete.on.disable`.
+    pub remote_log_delete_on_disable: bool,
     /// `remote.storage.enable`.
     pub remote_storage_enable: bool,
     /// `retention.bytes`: negative for no limit.
@@ -230,6 +232,7 @@ impl TopicConfig {
             local_retention_ms: values.integer("local.retention.ms"),
             remote_copy_lag_bytes: values.integer("remote.copy.lag.bytes"),
             remote_copy_lag_ms: values.integer("remote.copy.lag.ms"),
+            remote_log_delete_on_disable: values.boolean("remote.log.delete.on.disable"),
             remote_log_copy_disable: values.boolean("remote.log.copy.disable"),
             remote_storage_enable: values.boolean("remote.storage.enable"),
             retention_bytes: values.integer("retention.bytes"),

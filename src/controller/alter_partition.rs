@@ -1,6 +1,7 @@
 //! AlterPartition: a leader's ISR changes (`ReplicationControlManager`, KIP-497, 841, 903).
 //!
-//! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008).
+//! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008). With
+//! [`HANDOVER_TAG`], a leader with a damaged log names its successor (decision 0083).
 
 use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{
@@ -8,7 +9,10 @@ use metadata::{
 };
 use protocol::alter_partition_request::{BrokerState, PartitionData as PartitionRequest};
 use protocol::alter_partition_response::{PartitionData, TopicData};
-use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG};
+use protocol::{
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, HANDOVER_TAG, PartitionChangeRecord,
+    RESIGNATION_TAG,
+};
 
 use crate::brokers::check_epoch;
 use crate::outcome::versioned;
@@ -32,6 +36,9 @@ pub fn alter_partition(
         let topic = image.topic(requested_topic.topic_id);
         let partitions = requested_topic.partitions.iter().map(|requested| {
             let altered = match topic {
+                Some(topic) if let Some(to) = successor(requested) => {
+                    hand_over(image, (requester, to), topic, requested, &mut records)
+                }
                 Some(topic)
                     if requested.unknown_tags.0.iter().any(|it| it.0 == RESIGNATION_TAG) =>
                 {
@@ -134,6 +141,38 @@ fn resign(
     if record.leader == LEADER_UNCHANGED && partition.isr.len() > min_isr {
         record.leader = partition.leader.0;
     }
+    let altered = Partition::clone(partition).merge(&record);
+    records.push(versioned(record, image.metadata_version().partition_change_record()));
+    Ok(describe(index, &altered))
+}
+
+fn successor(request: &PartitionRequest) -> Option<NodeId> {
+    let (_, field) = request.unknown_tags.0.iter().find(|it| it.0 == HANDOVER_TAG)?;
+    Some(NodeId(i32::from_be_bytes(*field.first_chunk()?)))
+}
+
+/// Elects another in-sync replica without changing the ISR.
+fn hand_over(
+    image: &Image,
+    (from, to): (NodeId, NodeId),
+    topic: &Topic,
+    request: &PartitionRequest,
+    records: &mut Vec<VersionedRecord>,
+) -> Result<PartitionData, ErrorCode> {
+    let index = PartitionIndex(request.partition_index);
+    let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    if request.partition_epoch != partition.partition_epoch || partition.leader != from {
+        return Err(ErrorCode::INVALID_UPDATE_VERSION);
+    }
+    if !partition.isr.contains(&to) || !image.broker(to).is_some_and(|it| it.is_active()) {
+        return Err(ErrorCode::INELIGIBLE_REPLICA);
+    }
+    let record = PartitionChangeRecord {
+        topic_id: topic.id,
+        partition_id: index.0,
+        leader: to.0,
+        ..PartitionChangeRecord::default()
+    };
     let altered = Partition::clone(partition).merge(&record);
     records.push(versioned(record, image.metadata_version().partition_change_record()));
     Ok(describe(index, &altered))

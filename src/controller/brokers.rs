@@ -15,6 +15,7 @@ use protocol::{
 use crate::leaders::{BrokerTransition, needs_broker, partition_changes};
 use crate::outcome::{v0, versioned};
 use crate::params::Params;
+use crate::safe_stop::PermittedStops;
 use crate::sessions::Sessions;
 use crate::{ApiError, Proposal};
 
@@ -404,6 +405,13 @@ pub fn unregister_broker(
             ..UnregisterBrokerResponse::default()
         });
     };
+    if let Err(error) = PermittedStops::of(image).check_unregistration(params, id) {
+        return Proposal::no_records(UnregisterBrokerResponse {
+            error_code: error.code,
+            error_message: error.message.as_deref().map(Into::into),
+            ..UnregisterBrokerResponse::default()
+        });
+    }
     let mut records = Vec::new();
     partition_changes(params, image, BrokerTransition::Fenced(id), &mut records);
     tracing::info!(

@@ -18,6 +18,7 @@ use protocol::{
 
 use crate::outcome::{code_and_message, too_many_records, v0, versioned};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX, pairs_of};
+use crate::safe_stop::PermittedStops;
 use crate::{ApiError, Proposal, loggers, older_nodes};
 
 /// Changing this config invalidates the ELR (KIP-966).
@@ -62,7 +63,8 @@ pub fn incremental_alter_configs(
             let altered = alter_broker(None, image, name, configs)?;
             check_cordon_route(image, &target.resource, route, &altered)
                 .map_err(Rejection::ByController)?;
-            return records_of(image, &target.resource, altered).map_err(Rejection::ByController);
+            return records_of(params, image, &target.resource, altered)
+                .map_err(Rejection::ByController);
         }
         let old = pairs_of(image, &target.resource);
         let changes = changes_of(configs).map_err(|_| Rejection::WholeRequest)?;
@@ -115,7 +117,8 @@ pub fn alter_configs(
             let altered = replace_broker(None, image, name, configs)?;
             check_cordon_route(image, &target.resource, route, &altered)
                 .map_err(Rejection::ByController)?;
-            return records_of(image, &target.resource, altered).map_err(Rejection::ByController);
+            return records_of(params, image, &target.resource, altered)
+                .map_err(Rejection::ByController);
         }
         let old = pairs_of(image, &target.resource);
         replace(params, image, &target, &old, &values_of(configs), &mut last)
@@ -389,7 +392,7 @@ fn replace(
         Kind::Broker | Kind::Loggers => unreachable!("handled by the caller"),
     };
     let altered = altered.map_err(|error| Rejection::ByController(to_api_error(error)))?;
-    records_of(image, &target.resource, altered).map_err(Rejection::ByController)
+    records_of(params, image, &target.resource, altered).map_err(Rejection::ByController)
 }
 
 /// The last valid change of a topic's configs. The topics of one request tend to have the same.
@@ -431,6 +434,7 @@ fn check_node(params: &Params, name: &str) -> Result<(), ApiError> {
 }
 
 pub(crate) fn records_of(
+    params: &Params,
     image: &Image,
     resource: &Resource,
     altered: Altered,
@@ -459,6 +463,9 @@ pub(crate) fn records_of(
             })
         })
         .collect();
+    if changes_min_isr {
+        PermittedStops::of(image).check_configs(params, resource, &records)?;
+    }
     if changes_min_isr && image.has_elr() {
         let topic = match resource.resource_type {
             ResourceType::Topic => (&*resource.name).into(),

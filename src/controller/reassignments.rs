@@ -21,6 +21,7 @@ use crate::assignment::check_manual;
 use crate::outcome::code_and_message;
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, ElectionRules, PartitionChange};
+use crate::safe_stop::PermittedStops;
 use crate::{ApiError, Proposal};
 
 /// Decides up to `partitions_max` more partitions of AlterPartitionReassignments, and adds their
@@ -47,7 +48,9 @@ pub fn alter_partition_reassignments(
         let found = image.topic_by_name(name).map(|it| (it, ElectionRules::of(params, image, it)));
         results.extend(rest.iter().take(budget).map(|requested| {
             let result = match found {
-                Some((topic, rules)) => alter(rules, image, topic, requested, may_resize, records),
+                Some((topic, rules)) => {
+                    alter(params, rules, image, topic, requested, may_resize, records)
+                }
                 None => Err(unknown(format!("There is no topic '{name}'."))),
             };
             let (error_code, error_message) = code_and_message(result);
@@ -117,6 +120,7 @@ fn unknown(message: String) -> ApiError {
 }
 
 pub(crate) fn alter(
+    params: &Params,
     rules: ElectionRules,
     image: &Image,
     topic: &Topic,
@@ -131,8 +135,11 @@ pub(crate) fn alter(
     if records.len() >= RECORDS_PER_REQUEST_MAX {
         return Err(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
+    let stops = PermittedStops::of(image);
     let Some(replicas) = &requested.replicas else {
-        records.extend(cancel(rules, image, topic, index, partition)?.versioned());
+        let change = cancel(rules, image, topic, index, partition)?;
+        stops.check_reassignment(params, (topic, index), partition, &change.assignment.replicas)?;
+        records.extend(change.versioned());
         return Ok(());
     };
     let replicas = nodes_of(replicas);
@@ -144,6 +151,7 @@ pub(crate) fn alter(
             format!("The request forbids going from {current} to {} replica(s).", replicas.len());
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
+    stops.check_reassignment(params, (topic, index), partition, &replicas)?;
     let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     change.election = Election::Online;
     change.assignment.reassign_to(&replicas);

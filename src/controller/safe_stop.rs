@@ -8,6 +8,7 @@
 //! | Confirming | They can, but a node that they need has not been heard from since then. |
 //! | Safe | It has. The permission is a metadata record, and later decisions omit its holder. |
 
+mod guard;
 mod impact;
 mod permissions;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use metadata::{Broker, Image, Partition, VersionedRecord};
 use protocol::ErrorCode;
 use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 
+pub use self::guard::PermittedStops;
 use self::impact::{Absence, Survivors, has_online_replica};
 pub use self::permissions::PERMISSIONS_RESOURCE;
 use self::permissions::{LIFETIME, Permissions, Process};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
+use base::{Duration, ExpiryGuard, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
 use io_api::Tuning;
 
@@ -43,6 +43,7 @@ pub struct Coordinator<M: StateMachine> {
     metadata: Arc<M::Metadata>,
     /// The image at the start of the load, if it has been replaced since.
     metadata_before_load: Option<Arc<M::Metadata>>,
+    expiry: ExpiryGuard,
     /// The offset after the last loaded batch.
     loaded_end: Offset,
     writer: Writer,
@@ -68,6 +69,7 @@ impl<M: StateMachine> Coordinator<M> {
             epoch,
             metadata,
             metadata_before_load: None,
+            expiry: ExpiryGuard::Off,
             loaded_end: Offset(0),
             writer: Writer::new(config),
             outbox: Outbox::new(),
@@ -180,6 +182,11 @@ impl<M: StateMachine> Coordinator<M> {
         self.commit(now);
     }
 
+    /// Sets [`Turn::expiry`].
+    pub fn guard_expiry(&mut self, guard: ExpiryGuard) {
+        self.expiry = guard;
+    }
+
     /// Installs a new metadata image. Changes during a load are reported when it finishes.
     pub fn update_metadata(&mut self, now: Now, metadata: Arc<M::Metadata>) {
         let previous = std::mem::replace(&mut self.metadata, metadata);
@@ -282,6 +289,7 @@ impl<M: StateMachine> Coordinator<M> {
         if self.phase == Phase::Active {
             let mut turn = Turn {
                 now,
+                expiry: self.expiry,
                 epoch: self.epoch,
                 metadata: &*self.metadata,
                 deadline: now.mono + self.config.commit_timeout,

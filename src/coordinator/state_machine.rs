@@ -1,7 +1,7 @@
 //! The interface between the runtime and a coordinator's state machine.
 
 use base::wire::DecodeError;
-use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
+use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
 use io_api::Tunable;
 use records::code::{MESSAGE_TOO_LARGE, UNKNOWN_SERVER_ERROR};
 
@@ -172,6 +172,8 @@ pub struct Marker {
 pub struct Turn<'a, M: StateMachine> {
     /// The current time.
     pub now: Now,
+    /// What must confirm that time before state is deleted because of its age.
+    pub expiry: ExpiryGuard,
     /// The coordinator epoch, which is the partition's leader epoch. It can rise without a reload.
     pub epoch: LeaderEpoch,
     /// The latest metadata image.

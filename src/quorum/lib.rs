@@ -10,6 +10,7 @@
 
 mod active;
 mod channel;
+mod clock;
 mod envelope;
 mod exit_detector;
 pub mod format;

@@ -24,7 +24,7 @@ use crate::listeners::Listeners;
 use crate::params::{QuorumParams, allows_tiering};
 use crate::publisher::Publisher;
 use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
-use crate::raft_driver::{RaftDriver, RaftEvent};
+use crate::raft_driver::{RaftDriver, RaftEvent, wire};
 use crate::report::{self, Rejoining};
 use crate::request::{ControllerRequest, PendingRequest, Purpose, Requester};
 use crate::tls_reloader::TlsReloader;
@@ -57,6 +57,7 @@ impl Machine for Quorum {
         if self.driver.is_stopped() {
             return;
         }
+        let now = self.driver.observe_clock(now);
         self.on_event(now, event, effects);
         self.poll_registration(now, effects);
         self.poll_peers(now, effects);
@@ -80,10 +81,11 @@ impl Machine for Quorum {
         held
     }
 
-    fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+    fn end_of_turn(&mut self, own: Now, effects: &mut Effects<Message>) {
         if self.driver.is_stopped() {
             return;
         }
+        let now = self.driver.observe_clock(own);
         self.poll_exits(now, effects);
         self.poll_disk_usage(now, effects);
         self.driver.end_of_turn(now, effects);
@@ -95,7 +97,8 @@ impl Machine for Quorum {
             let published = (image, self.publisher.placement());
             self.broker.log_reporter().poll(now.mono, published, effects);
         }
-        self.listeners.authenticate(now, self.publisher.image(), effects);
+        // Nodes must be able to log in before they can agree on a new time.
+        self.listeners.authenticate(own, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {
             effects.push(Effect::Report(Arc::new(self.report(now))));
@@ -424,7 +427,8 @@ impl Quorum {
     fn poll_peers(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some(update) = self.peers.poll(now.mono, effects) {
             match update {
-                PeerUpdate::Raft { from, id, reply } => {
+                PeerUpdate::Raft { from, id, reply, clock } => {
+                    self.driver.on_clock_verdict(clock);
                     self.driver.on_response(now, from, id, reply)
                 }
                 PeerUpdate::Controller { purpose, response } => {
@@ -437,10 +441,16 @@ impl Quorum {
     }
 
     fn poll_driver(&mut self, now: Now, effects: &mut Effects<Message>) {
+        // The first image must not reach the data shards before the verdict that came with it.
+        if self.publisher.set_time(self.driver.clocks().keeper().time()) {
+            self.post(effects);
+        }
         while let Some(event) = self.driver.poll(now, effects) {
             match event {
                 RaftEvent::Send { to, id, request } => {
-                    self.peers.send_raft(now.mono, self.driver.raft(), to, id, &request, effects);
+                    let request =
+                        wire::encode_request(&request, self.driver.clocks().keeper().report());
+                    self.peers.send_raft(now.mono, self.driver.raft(), to, id, request, effects);
                 }
                 RaftEvent::Respond(to, response) => {
                     self.reply(now, to, QuorumReply::Api(response), effects);
@@ -631,6 +641,8 @@ impl Quorum {
             controller: self.params.config.roles.controller.then_some(controller),
             balancer: self.active.as_mut().and_then(|it| report::balancer(it.balancer())),
             is_metadata_stalled: self.stalls_at().is_some_and(|at| at <= now.mono),
+            clock_disagrees: self.driver.clocks().keeper().disagrees(),
+            clock_skew_ms: self.driver.clocks().keeper().skew_ms(),
             has_rejoined_isrs: self.publisher.image().is_some_and(|image| {
                 self.rejoining.update(image, self.params.node, self.broker.valid_epoch())
             }),

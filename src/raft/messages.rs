@@ -98,7 +98,10 @@ pub enum RequestBody {
         voter: Voter,
     },
     /// Queries a replica's `kraft.version` range before it is added as a voter.
-    ApiVersions,
+    ApiVersions {
+        /// The node that must respond.
+        voter: NodeId,
+    },
 }
 
 /// A Vote or PreVote request.

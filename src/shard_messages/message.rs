@@ -79,6 +79,8 @@ pub struct Published {
     pub incarnation: base::Uuid,
     /// Whether the broker was fenced because it cannot apply metadata, so that `image` is obsolete.
     pub is_obsolete: bool,
+    /// The time to use, and what may expire by it.
+    pub time: base::ClusterTime,
 }
 
 impl Published {

@@ -135,6 +135,8 @@ pub enum FetchSource {
     Leader,
     /// The leader or a follower.
     AnyReplica,
+    /// The same, for a broker that repairs its own replica.
+    Repair,
     /// Any replica, but the leader redirects the consumer to a follower in its rack.
     Nearest(Arc<ClientLocation>),
 }
@@ -348,6 +350,7 @@ operations! {
     DeleteRecords => Offset,
     DescribeProducers => Vec<ActiveProducer>,
     WriteMarker => (),
+    VerifyLog => (),
 }
 
 /// Appends a commit or abort marker. It completes when the ISR has the marker.
@@ -431,6 +434,13 @@ pub struct DeleteRecords {
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeProducers;
 
+/// Starts a check of a replica's log.
+#[derive(Clone, Copy, Debug)]
+pub struct VerifyLog {
+    /// The offset that a follower could not copy. `None` selects all segments.
+    pub offset: Option<Offset>,
+}
+
 /// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
@@ -461,6 +471,10 @@ pub struct LogSize {
     pub offset_lag: i64,
     /// Whether it is a future replica.
     pub is_future: bool,
+    /// Whether records are corrupt or missing.
+    pub is_damaged: bool,
+    /// Whether segments wait for a check.
+    pub is_checking: bool,
     /// Set on the leader of a tiered partition.
     pub tiering: Option<Box<telemetry::TieredPartition>>,
 }

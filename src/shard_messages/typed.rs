@@ -22,7 +22,7 @@ use crate::message::{CheckpointReport, CoordinatorRequest, Reply, Request};
 use crate::partition::{
     ActiveProducer, AppendRequest, AppendResult, DeleteRecords, DescribeProducers, EpochEnd,
     FetchParams, Fetched, FindEpochEnd, FoundOffset, ListOffset, LogSize, Operation,
-    OperationOutput, RemotePartition, ReplicaMove, WriteMarker,
+    OperationOutput, RemotePartition, ReplicaMove, VerifyLog, WriteMarker,
 };
 use crate::placement::PartitionKey;
 use crate::quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
@@ -117,6 +117,7 @@ typed! {
     DeleteRecords => Offset, DeleteRecords;
     DescribeProducers => Vec<ActiveProducer>, DescribeProducers;
     WriteMarker => (), WriteMarker;
+    VerifyLog => (), VerifyLog;
 }
 
 typed! {

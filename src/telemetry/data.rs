@@ -223,6 +223,10 @@ summable! {
         under_min_isr,
         /// Replicas in a failed log directory.
         offline,
+        /// Replicas with corrupt or missing records.
+        damaged,
+        /// Times that an intact replica was found damaged.
+        damages,
         /// The size of all logs.
         size_bytes,
         /// Times that the ISR of a led partition became smaller.
@@ -438,5 +442,9 @@ summable! {
         compactions,
         /// Bytes of deleted files that are being freed.
         pending_removal_bytes,
+        /// Files that stand for truncated committed records.
+        set_aside_files,
+        /// Their size.
+        set_aside_bytes,
     }
 }

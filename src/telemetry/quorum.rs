@@ -22,6 +22,10 @@ pub struct QuorumReport {
     pub balancer: Option<BalancerReport>,
     /// Whether its metadata log has stopped, for lack of space or on a hung disk.
     pub is_metadata_stalled: bool,
+    /// Whether its wall clock disagrees with those of other nodes.
+    pub clock_disagrees: bool,
+    /// How far its wall clock is ahead of the cluster's time.
+    pub clock_skew_ms: i64,
     /// Whether the node's broker has been in all of its ISRs since it was last unfenced.
     pub has_rejoined_isrs: bool,
     /// The controller listeners.

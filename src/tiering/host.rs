@@ -16,6 +16,9 @@ pub trait TieringHost {
     /// The time of this step.
     fn now(&self) -> Now;
 
+    /// The time by which segments expire. It is earlier while the clock is in doubt.
+    fn expiry_ms(&self) -> i64;
+
     /// A replica whose log is open.
     fn replica(&self, key: Key) -> Option<Replica<'_>>;
     /// The size of a replica's local segments that start at or after `offset`.

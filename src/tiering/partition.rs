@@ -195,7 +195,8 @@ impl Partition {
         leader.sizes = retention::sizes(segments, &replica);
         let local_bytes =
             host.local_bytes_from(self.key, highest.map_or(Offset(0), |it| it.plus(1)));
-        let log_start = retention::log_start(index, &replica, (highest, local_bytes), now.wall_ms);
+        let log_start =
+            retention::log_start(index, &replica, (highest, local_bytes), host.expiry_ms());
         leader.find_gaps(index, &Replica { log_start, ..replica });
         leader.find_orphans(index, &replica);
         if log_start > replica.log_start {
@@ -227,7 +228,7 @@ impl Partition {
         let age = settings.task_interval.saturating_mul(INTERVALS_UNTIL_ABANDONED);
         let age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
         let is_lingering = |it: &&Segment| tasks.is_lingering(self.key, it, now.wall_ms);
-        let times = (now.wall_ms.saturating_sub(age_ms), now.wall_ms);
+        let times = (host.expiry_ms().saturating_sub(age_ms), host.expiry_ms());
         let deletable = retention::deletable(index, &replica, times);
         let repeats = now.mono >= leader.repeat_at;
         if repeats {

@@ -222,7 +222,8 @@ impl TransactionCoordinator {
 
     /// Runs one slice. Returns the pause and the next task.
     fn remove_expired(&mut self, turn: &mut Turn<'_>, from: &Str) -> (Duration, Task) {
-        let (expiration_ms, now_ms) = (self.config.id_expiration_ms, turn.now.wall_ms);
+        let (expiration_ms, now_ms) =
+            (self.config.id_expiration_ms, turn.expiry.earliest_ms(turn.now));
         let slice: Vec<_> =
             self.store.ids_from(from).take(turn.size(IDS_PER_SLICE) + 1).cloned().collect();
         for (visited, id) in slice.into_iter().enumerate() {

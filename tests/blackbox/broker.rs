@@ -3,6 +3,7 @@
 //! Methods panic when they fail or time out. A failed test prints the end of each node's log.
 
 mod disks;
+pub(crate) mod loop_disk;
 
 use std::env;
 use std::ffi::OsString;
@@ -14,9 +15,11 @@ use std::sync::LazyLock;
 use std::thread;
 
 use client::Client;
+use faultfs::Unsynced;
 use harness::{Jvm, Layout, Member, Node, Process, Program, Properties, Roles, kafka};
 
 use self::disks::Disk;
+use self::loop_disk::LoopDisk;
 use crate::process::{Finished, OrPanic, POLL_INTERVAL, Running, WAIT_TIMEOUT, await_that, signal};
 
 /// The id of the first node that is only a controller. Brokers count from 1.
@@ -82,6 +85,8 @@ pub fn free_ports(count: u16) -> u16 {
 /// A node of any role. Dropping it kills it.
 #[derive(Debug)]
 pub struct Broker {
+    /// It drops before `node`, which removes its mount point.
+    loop_disk: Option<LoopDisk>,
     node: Node,
     disk: Option<Disk>,
     controller_port: u16,
@@ -121,7 +126,9 @@ impl Broker {
         let node = Node::create(&env::temp_dir(), member, target().into(), Jvm::QuickStart);
         let controller = member.controller_address().or(layout.voters().next().map(|it| it.1));
         let controller_port = controller.map_or(0, |address| address.port());
-        let broker = Broker { disk: None, node: node.or_panic(), controller_port, is_dev: false };
+        let node = node.or_panic();
+        let loop_disk = LoopDisk::of(&node);
+        let broker = Broker { loop_disk, disk: None, node, controller_port, is_dev: false };
         broker.write_settings(layout, broker.node.directory(), settings);
         broker
     }
@@ -231,6 +238,8 @@ impl Broker {
     /// Starts the node on its existing directory without waiting.
     #[track_caller]
     pub fn launch(&mut self) {
+        // An operator syncs after editing a node's files. `format` must not depend on that.
+        self.loop_disk.iter().filter(|_| self.node.log_file().exists()).for_each(LoopDisk::sync);
         match self.is_dev {
             true => self.node.launch_dev(&Properties::default().with(backend_setting().as_slice())),
             false => self.node.launch(),
@@ -255,10 +264,11 @@ impl Broker {
         self.node.process = None;
     }
 
-    /// Sends SIGTERM and waits for the exit.
+    /// Sends SIGTERM and waits for the exit. A loop disk then loses power, which must do no harm.
     #[track_caller]
     pub fn stop(&mut self) {
         self.node.process.take().map(|process| process.stop(WAIT_TIMEOUT)).transpose().or_panic();
+        self.loop_disk.iter().for_each(|disk| disk.lose_power(Unsynced::Lost));
     }
 
     /// Waits until the process exits by itself.

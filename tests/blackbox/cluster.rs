@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use harness::{Layout, Member, Roles};
+use harness::{Layout, Member, Quorum, Roles};
 
 use crate::CLUSTER_ID;
 use crate::broker::{Broker, FIRST_CONTROLLER};
@@ -42,6 +42,14 @@ impl Cluster {
         Cluster::prepare_layout(combined_roles(count), settings)
     }
 
+    /// As [`Cluster::prepare_combined`], with a dynamic quorum.
+    pub fn prepare_dynamic(count: i32, settings: &[(&str, &str)]) -> Cluster {
+        Cluster::prepare_layout(
+            Layout { quorum: Quorum::Dynamic, ..combined_roles(count) },
+            settings,
+        )
+    }
+
     pub(crate) fn prepare_layout(layout: Layout, settings: &[(&str, &str)]) -> Cluster {
         let node = |member: &Member| (member.id, Broker::prepare_in(&layout, *member, settings));
         Cluster { nodes: layout.members.iter().map(node).collect(), layout }
@@ -49,8 +57,9 @@ impl Cluster {
 
     /// Formats and starts the nodes of a prepared cluster.
     pub fn start_all(&mut self) {
-        for (_, node) in &mut self.nodes {
-            node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
+        for (id, node) in &mut self.nodes {
+            let options = self.layout.format_options(*id, true).join(" ");
+            node.format(&format!("--cluster-id {CLUSTER_ID} {options}")).ok();
             node.launch();
         }
         self.nodes.iter_mut().for_each(|(_, node)| node.wait_until_ready());

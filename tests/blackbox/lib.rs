@@ -24,6 +24,7 @@ mod test_setup;
 mod tools;
 pub mod wire;
 
+pub use broker::loop_disk::{has_loop_disks, on_loop_disks};
 pub use broker::{Broker, Target, backend, corelane, free_port, free_ports, target};
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use sim::boundaries::{CrashCase, changes, crash_at, points};
-use sim::cluster::{self, Focus};
+use sim::cluster::{self, Damage, Focus};
 use sim::history::Counts;
 use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
@@ -60,6 +60,12 @@ struct Arguments {
     /// Run clusters whose nodes all ask for a safe stop at once.
     #[arg(long, group = "workload")]
     restarts: bool,
+    /// Run clusters in which one broker has a bad disk, clock or kernel.
+    #[arg(long, group = "workload")]
+    damage: bool,
+    /// With --damage, run only the seeds with these kinds [default: all].
+    #[arg(long, value_delimiter = ',', requires = "damage", conflicts_with = "seed")]
+    kind: Vec<Damage>,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -75,6 +81,11 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn selects(&self, seed: u64) -> bool {
+        self.focus.is_none_or(|focus| focus == Focus::of(seed))
+            && (self.kind.is_empty() || self.kind.contains(&Damage::of(seed)))
+    }
+
     /// `None` for a single node.
     fn cluster_focus(&self, seed: u64) -> Option<Focus> {
         if self.transactions {
@@ -89,6 +100,8 @@ impl Arguments {
             Some(Focus::Balance)
         } else if self.restarts {
             Some(Focus::Restarts)
+        } else if self.damage {
+            Some(Focus::Damage)
         } else if self.tiering {
             Some(Focus::Tiering)
         } else {
@@ -122,8 +135,7 @@ fn main() -> ExitCode {
     let (mut runs, mut failures) = (0, 0);
     // With a line kept, the hash also covers the text of every event.
     let lines = usize::from(arguments.seed.is_some());
-    let is_selected = |seed: &u64| arguments.focus.is_none_or(|focus| focus == Focus::of(*seed));
-    for seed in seeds.clone().filter(is_selected) {
+    for seed in seeds.clone().filter(|seed| arguments.selects(*seed)) {
         runs += 1;
         let report = run_seed(seed, &arguments, lines);
         match report.outcome {
@@ -150,7 +162,7 @@ fn main() -> ExitCode {
             println!("seed {seed}: trace {:016x}, the same twice", report.hash);
         }
     }
-    if arguments.storage || arguments.journal || arguments.tiering {
+    if arguments.storage || arguments.journal || arguments.tiering || arguments.damage {
         println!("{}", total.excuses);
     }
     if failures > 0 {
@@ -249,6 +261,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Tiering) => " --tiering",
         Some(Focus::Balance) => " --balance",
         Some(Focus::Restarts) => " --restarts",
+        Some(Focus::Damage) => " --damage",
         Some(_) => " --cluster",
         None => "",
     };

@@ -40,7 +40,7 @@ pub trait Node {
     /// Whether the node supports every operation, or only those of a plain log.
     const HAS_ALL_APIS: bool = true;
 
-    /// Formats the disk of a new node.
+    /// Formats the directories that are new.
     fn format(&mut self, disk: &mut Disk, random: &mut Random);
 
     /// The machines of a process that starts on this disk.
@@ -194,6 +194,10 @@ impl Node for RealNode {
     const LANE_SLOTS: usize = 1_024;
 
     fn format(&mut self, disk: &mut Disk, random: &mut Random) {
+        let directories = node::format::directories(&self.config).into_iter();
+        let formatted =
+            directories.filter_map(|it| meta_properties(disk, &it).ok().map(|found| (it, found)));
+        let formatted: Vec<_> = formatted.collect();
         let request = FormatRequest {
             config: &self.config,
             cluster_id: CLUSTER_ID,
@@ -201,8 +205,8 @@ impl Node for RealNode {
             release_version: None,
             features: &self.features,
             credentials: &[],
-            ignore_formatted: false,
-            formatted: &[],
+            ignore_formatted: true,
+            formatted: &formatted,
             now_ms: FORMATTED_AT_MS,
             date: FORMATTED_AT,
         };
@@ -276,11 +280,15 @@ impl Node for RealNode {
     }
 }
 
+fn meta_properties(disk: &Disk, path: &Path) -> Result<MetaProperties, String> {
+    let text = disk.peek(&path.join("meta.properties")).ok_or("meta.properties is missing")?;
+    MetaProperties::parse(&String::from_utf8_lossy(text))
+        .map_err(|error| format!("meta.properties: {error}"))
+}
+
 fn log_directory(disk: &Disk, path: &str) -> Result<LogDirectorySetup, String> {
     let path = Path::new(path);
-    let text = disk.peek(&path.join("meta.properties")).ok_or("meta.properties is missing")?;
-    let properties = MetaProperties::parse(&String::from_utf8_lossy(text))
-        .map_err(|error| format!("meta.properties: {error}"))?;
-    let id = properties.directory_id.ok_or("meta.properties has no directory id")?;
+    let id =
+        meta_properties(disk, path)?.directory_id.ok_or("meta.properties has no directory id")?;
     Ok(LogDirectorySetup { path: path.to_owned(), id, offline: None })
 }

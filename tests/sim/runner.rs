@@ -146,6 +146,11 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         self.hosts[node].node.format(self.env.world.disk(node), &mut random);
     }
 
+    /// Gives a node other settings from its next start on.
+    pub(crate) fn reconfigure(&mut self, number: usize, node: N) {
+        self.hosts[number].node = node;
+    }
+
     /// How many nodes were added.
     pub fn node_count(&self) -> usize {
         self.hosts.len()

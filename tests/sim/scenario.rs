@@ -185,7 +185,7 @@ fn schedule(
     for _ in 0..rng.below(4) {
         let (at, after_effects) = (moment(rng), rng.below(40));
         // After a failed sync and a kill, the page cache has clean pages that are not on the disk.
-        // No process can detect that.
+        // Only the logs that promise durability are recovered from the disk itself.
         let is_kill = disk_fault != DiskFault::SyncErrors && rng.chance(50);
         let crash = if is_kill { Crash::Kill } else { Crash::PowerLoss };
         let down = downtime(timing);

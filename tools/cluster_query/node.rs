@@ -85,6 +85,12 @@ pub fn log_dir(directory: &DescribeLogDirsResult) -> LogDir {
         topics.flat_map(|topic| topic.partitions.iter().map(|log| (&topic.name, log)))
     };
     let is_full = is_full(directory);
+    let damaged = logs().filter(|(_, log)| {
+        log.unknown_tags
+            .0
+            .iter()
+            .any(|(tag, it)| *tag == LogDir::DAMAGE_TAG && it.starts_with(&[1]))
+    });
     let blocked = logs().filter(|(_, log)| is_full && !log.is_future_key);
     LogDir {
         path: directory.log_dir.to_string(),
@@ -95,6 +101,7 @@ pub fn log_dir(directory: &DescribeLogDirsResult) -> LogDir {
         usable_bytes: directory.usable_bytes.try_into().ok(),
         size_bytes: logs().map(|(_, log)| log.partition_size.max(0).unsigned_abs()).sum(),
         replicas: logs().count(),
+        damaged: damaged.map(|(topic, log)| (Arc::from(&**topic), log.partition_index)).collect(),
         blocked: blocked.map(|(topic, log)| (Arc::from(&**topic), log.partition_index)).collect(),
     }
 }

@@ -3,12 +3,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use base::CompactSort;
+use base::{CompactSort, SortedMap};
 use client::error::{check, single, unavailable};
 use client::session::Route;
 use client::{Result, Session, requests};
 use cluster_state::VOTER_LAG_MS_MAX;
 use protocol::DescribeQuorumResponse;
+use protocol::clocks::ClockSkew;
 use protocol::describe_quorum_response::{Node, PartitionData, ReplicaState};
 
 /// How long a voter may take to catch up. An idle one fetches twice a second.
@@ -24,6 +25,8 @@ pub struct Quorum {
     pub nodes: Vec<Node>,
     /// The voters that are down or behind.
     pub lagging: Vec<i32>,
+    /// As in [`cluster_state::Nodes::clock_skews`].
+    pub clock_skews: SortedMap<i32, i64>,
 }
 
 impl Quorum {
@@ -40,7 +43,9 @@ impl Quorum {
         for replicas in [&mut state.current_voters, &mut state.observers] {
             replicas.compact_sort_by_key(|it| it.replica_id);
         }
-        let mut quorum = Self { state, nodes: response.nodes, lagging: Vec::new() };
+        let skews = ClockSkew::read_all(&response.unknown_tags);
+        let clock_skews = skews.iter().map(|it| (it.node, it.ahead_ms)).collect();
+        let mut quorum = Self { state, nodes: response.nodes, lagging: Vec::new(), clock_skews };
         quorum.lagging = quorum.followers_where(|caught_up_ms| {
             quorum.age_ms(caught_up_ms).is_none_or(|age| age > VOTER_LAG_MS_MAX)
         });

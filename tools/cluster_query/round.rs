@@ -126,7 +126,10 @@ impl Connections {
                 thread::Builder::new().spawn_scoped(scope, || self.describe_quorum(&endpoints));
             let mut round = read(&mut queries);
             let quorum = quorum.ok().and_then(|it| it.join().expect("a panic aborts"));
-            round.snapshot.lagging_voters = quorum.map(|it| it.lagging);
+            if let Some(quorum) = quorum {
+                round.snapshot.lagging_voters = Some(quorum.lagging);
+                round.snapshot.clock_skews = quorum.clock_skews;
+            }
             round
         });
         for query in queries {

@@ -143,7 +143,8 @@ impl Survey {
             }
             _ => QuorumHealth::Unknown,
         };
-        Nodes { brokers, quorum }
+        let skews = self.quorum.iter().flatten().flat_map(|it| it.clock_skews.clone());
+        Nodes { brokers, quorum, clock_skews: skews.collect() }
     }
 }
 

@@ -8,6 +8,7 @@ mod offline;
 mod quorum;
 mod reassign;
 mod rebalance;
+mod repair;
 pub(crate) mod safe_stop;
 mod status;
 mod voters;
@@ -42,6 +43,9 @@ pub(crate) enum Action {
     Config(config::Config),
     /// Returns leadership to the preferred replicas, or elects leaders for offline partitions.
     Elect(elect::Elect),
+    /// Has brokers check their replicas, and repair any damage from the other replicas.
+    #[command(after_help = "Exit status: 1 after an error, 3 if --status lists a replica.")]
+    Repair(repair::Repair),
     /// Moves replicas between brokers.
     #[command(subcommand)]
     Reassign(reassign::Action),
@@ -67,6 +71,7 @@ impl Action {
             Self::Status => status::run(session),
             Self::Config(action) => action.run(session),
             Self::Elect(action) => action.run(session),
+            Self::Repair(action) => action.run(session),
             Self::Reassign(action) => action.run(session),
             Self::Rebalance(action) => action.run(session),
             Self::Decommission(action) => action.run(session),

@@ -63,6 +63,9 @@ impl Open {
             if is_write_through {
                 open.set_write_through();
             }
+            if file.is_uncached() {
+                open.set_uncached();
+            }
             is_new = true;
             io::Result::Ok(Arc::new(open) as _)
         })?;

@@ -194,7 +194,9 @@ fn machines(syncs: bool) -> Vec<PinnedMachine<Message>> {
 }
 
 fn world(seed: u64, planted: Option<DriverBug>) -> World<Message> {
-    let faults = FaultPlan::randomized(&mut Random::new(seed).fork("plan"));
+    let mut faults = FaultPlan::randomized(&mut Random::new(seed).fork("plan"));
+    // The toy log trusts its one read.
+    faults.disk.short_reads_per_million = 0;
     let options = WorldOptions { seed, faults, planted, lane_slots: 4_096, trace_lines: 0 };
     let mut world = World::new(options);
     world.add_node();

@@ -215,6 +215,7 @@ fn cleanable(
     if !logs[token].config().compacted || is_moving(token) {
         return None;
     }
+    logs[token].guard_expiry(cx.expiry_guard());
     let up_to = logs[token].last_stable_offset();
     logs.run(cx, token, |log, now, effects, _| log.cleanable(now, up_to, effects))
 }

@@ -61,6 +61,7 @@ impl PartitionConfig {
             segment_index_bytes: unsigned(config.segment_index_bytes),
             index_interval_bytes: unsigned(config.index_interval_bytes),
             file_delete_delay: millis(config.file_delete_delay_ms),
+            is_durable: false,
             retention_ms: (config.retention_ms >= 0).then_some(config.retention_ms),
             retention_bytes: u64::try_from(config.retention_bytes).ok(),
             delete_by_retention: config.delete,
@@ -72,6 +73,8 @@ impl PartitionConfig {
             producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
             tiering: if has_remote_storage { tiering_of(config) } else { Tiering::Off },
             may_become_tiered: has_remote_storage,
+            may_have_been_tiered: config.remote_log_delete_on_disable,
+            is_replicated: false,
             tuning: Tuning::DEFAULT,
         };
         Self {
@@ -114,7 +117,8 @@ impl PartitionConfig {
             Tiering::Off if !is_current => Tiering::Unknown,
             tiering => tiering,
         };
-        LogConfig { tiering, may_become_tiered, ..self.log.clone() }
+        let is_durable = self.flush_messages != i64::MAX || self.flush_after.is_some();
+        LogConfig { tiering, may_become_tiered, is_durable, ..self.log.clone() }
     }
 
     /// The validation rules for a batch that is produced at `now_ms`.

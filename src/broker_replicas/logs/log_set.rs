@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{
-    Duration, Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
+    Duration, Instant, Map, Now, Offset, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
     TopicPartition,
 };
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
@@ -83,6 +83,8 @@ pub struct LogSet {
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
     tuning: Tuning,
+    /// How often an intact log was found damaged.
+    damages: u64,
     timers: Timers<Timer>,
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
@@ -111,6 +113,7 @@ impl LogSet {
     pub(super) fn new(setup: &Setup) -> Self {
         Self {
             tuning: setup.tuning,
+            damages: 0,
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
 
@@ -175,10 +178,11 @@ impl LogSet {
     /// of this node's previous process.
     pub fn on_configs_current(&mut self) {
         if !std::mem::replace(&mut self.are_configs_current, true) {
-            for (_, log) in
+            for (token, log) in
                 self.logs.iter_mut().filter(|(_, log)| log.config().log.may_become_tiered)
             {
                 log.reconfigure(Arc::clone(log.config()), true);
+                self.events.extend(log.needs_care().then_some((token, LogEvent::NeedsCare)));
             }
         }
     }
@@ -266,6 +270,7 @@ impl LogSet {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
+        log.guard_expiry(cx.expiry_guard());
         log.share_cache_memory(&cx.setup.budgets.logs.caches);
         if log.is_opening_existing() {
             *self.opened_existing.entry(log.directory()).or_default() += 1;
@@ -310,6 +315,7 @@ impl LogSet {
         if let Some(at) = sync_at {
             self.timers.set(at, Timer::Flush(token));
         }
+        self.request_care_if_needed(token);
         self.schedule_flush(token);
         token
     }
@@ -365,6 +371,9 @@ impl LogSet {
     ) {
         self.run(cx, token, |log, now, effects, events| {
             log.on_file(now, step, outcome, effects, events);
+            if log.needs_care() {
+                events.push(LogEvent::NeedsCare);
+            }
         });
         self.schedule_flush(token);
     }
@@ -561,6 +570,37 @@ impl LogSet {
             self.deadlines.insert(token, at);
             self.timers.set(at, Timer::Log(token));
         }
+    }
+}
+
+/// Damage.
+impl LogSet {
+    /// Has the segment with `offset` checked, because a reader has failed there.
+    pub(crate) fn suspect(&mut self, token: Token, offset: Offset) {
+        self[token].suspect(offset);
+        self.request_care(token);
+    }
+
+    /// The log's damage or its due checks have changed.
+    pub(crate) fn request_care(&mut self, token: Token) {
+        self.events.push_back((token, LogEvent::NeedsCare));
+        self.schedule_flush(token);
+    }
+
+    pub(crate) fn request_care_if_needed(&mut self, token: Token) {
+        if self[token].needs_care() {
+            self.request_care(token);
+        }
+    }
+
+    pub(super) fn count_damage(&mut self, token: Token) {
+        let is_damaged = self[token].is_damaged();
+        let was_counted = std::mem::replace(&mut self[token].is_damage_counted, is_damaged);
+        self.damages += u64::from(is_damaged && !was_counted);
+    }
+
+    pub(crate) fn damages(&self) -> u64 {
+        self.damages
     }
 }
 

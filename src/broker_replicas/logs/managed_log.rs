@@ -51,7 +51,6 @@ pub struct ManagedLog {
     /// `None` once the log has opened.
     stored: Option<StoredLog>,
     integrity: Integrity,
-    lacks_start: bool,
     high_watermark: Offset,
     last_stable_offset: Offset,
     flush: FlushState,
@@ -62,6 +61,11 @@ pub struct ManagedLog {
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
     stale_checkpoint: Offset,
+    /// Committed records up to here were durable in this log, and were gone when it opened.
+    lost_end: Option<Offset>,
+    unconfirmed_end: Offset,
+    /// Whether its current damage is counted in the metrics.
+    pub(super) is_damage_counted: bool,
 }
 
 /// The highest offsets that may be checkpointed while a truncation waits or runs.
@@ -69,6 +73,9 @@ pub struct ManagedLog {
 struct CheckpointLimits {
     recovery_point: Offset,
     others: Offset,
+    /// The high watermark, until the committed records above `others` are set aside. A replica that
+    /// crashes before that must still know them to be committed.
+    committed_end: Option<Offset>,
 }
 
 #[derive(Debug, Default)]
@@ -115,7 +122,6 @@ impl ManagedLog {
             config,
             stored: Some(stored),
             integrity: Integrity::Lost,
-            lacks_start: false,
             high_watermark: Offset(0),
             last_stable_offset: Offset(0),
             flush: FlushState::default(),
@@ -123,6 +129,9 @@ impl ManagedLog {
             is_paused: false,
             is_overdue: false,
             truncation: None,
+            lost_end: None,
+            unconfirmed_end: Offset(0),
+            is_damage_counted: false,
             stale_checkpoint: match stored {
                 StoredLog::Existing(found, high_watermark) => {
                     let compacted_end = found.first_dirty.unwrap_or_default();
@@ -209,11 +218,13 @@ impl ManagedLog {
 
     /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
     /// hold higher ones, and so must be rewritten before the log changes.
-    pub(super) fn start_truncation(&mut self, offset: Offset) -> bool {
+    pub(super) fn start_truncation(&mut self, offset: Offset, loses_records: bool) -> bool {
         // Local retention must not pass the offset while the truncation waits.
         self.set_highest_remote_offset(None);
         let recovery_point = self.recovery_point_after_truncation(offset);
-        self.truncation = Some(CheckpointLimits { recovery_point, others: offset });
+        let committed_end = Some(self.high_watermark.min(self.written_end_offset()))
+            .filter(|end| loses_records && *end > offset.max(self.local_log_start_offset()));
+        self.truncation = Some(CheckpointLimits { recovery_point, others: offset, committed_end });
         let compacted_end = self.first_dirty_offset().unwrap_or_default();
         let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
         let highest = current.into_iter().fold(compacted_end, Offset::max);
@@ -224,8 +235,25 @@ impl ManagedLog {
         must_rewrite
     }
 
+    /// The end of the committed records that the truncation has yet to set aside.
+    pub(super) fn committed_end(&self) -> Option<Offset> {
+        self.truncation?.committed_end
+    }
+
+    /// The end of the records from before a crash. The checkpointed high watermark lags, so any of
+    /// them may have been committed.
+    pub(super) fn unconfirmed_end(&self) -> Offset {
+        self.unconfirmed_end
+    }
+
+    /// Lowers the high watermark to checkpoint.
+    pub(super) fn on_committed_removed(&mut self) {
+        self.truncation.iter_mut().for_each(|limits| limits.committed_end = None);
+    }
+
     pub(super) fn on_truncated(&mut self) {
         (self.truncation, self.flush.awaited_end) = (None, Offset(0));
+        self.unconfirmed_end = self.unconfirmed_end.min(self.end_offset());
         self.on_loaded(self.high_watermark);
     }
 
@@ -234,18 +262,12 @@ impl ManagedLog {
         self.integrity
     }
 
-    /// Whether recovery has found that its first segments are missing.
-    pub(crate) fn lacks_start(&self) -> bool {
-        self.lacks_start
-    }
-
     /// Takes the findings of recovery, before [`Self::on_opened`]. A new log counts as lost.
     pub(super) fn judge_integrity(&mut self, cases: Cases) {
         let Some(StoredLog::Existing(found, high_watermark)) = self.stored else { return };
         let has = |any: &[Case]| any.iter().any(|case| cases.contains(*case));
         let was_synced = found.clean_shutdown || self.syncs_every_record();
         let is_short = was_synced && self.end_offset() < high_watermark;
-        self.lacks_start = cases.contains(Case::StartMissing);
         self.integrity = if is_short || has(&[Case::EndMissing, Case::SegmentMissing]) {
             Integrity::Lost
         } else if !was_synced || has(&SHORTENED) {
@@ -257,6 +279,13 @@ impl ManagedLog {
 
     /// Starts from the checkpointed high watermark.
     pub(super) fn on_opened(&mut self) {
+        if let Some(StoredLog::Existing(found, committed)) = self.stored {
+            if !found.clean_shutdown {
+                self.unconfirmed_end = self.end_offset();
+            }
+            let durable = if found.clean_shutdown { committed } else { found.recovery_point };
+            self.lost_end = Some(committed.min(durable)).filter(|it| *it > self.end_offset());
+        }
         let checkpointed = match self.stored.take() {
             Some(StoredLog::Existing(_, high_watermark)) => high_watermark,
             _ => Offset(0),
@@ -302,6 +331,8 @@ impl ManagedLog {
         };
         let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
         let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
+        // The next start must still know what is lost.
+        let high_watermark = high_watermark.max(self.lost_end.unwrap_or_default());
         Some(LogPosition {
             registration: self.registration.clone(),
             report: self.registration.next_report(),
@@ -309,9 +340,31 @@ impl ManagedLog {
             partition: self.partition().clone(),
             recovery_point: recovery_point.min(highest_point),
             log_start_offset: limit(log_start_offset),
-            high_watermark: limit(high_watermark),
+            high_watermark: self.committed_end().unwrap_or(limit(high_watermark)),
             first_dirty: self.first_dirty_offset().map(limit),
         })
+    }
+}
+
+/// Damage.
+impl ManagedLog {
+    /// Whether records are corrupt or missing, or are being repaired.
+    pub fn is_damaged(&self) -> bool {
+        self.has_damaged_segments() || self.is_repairing() || self.lost_end.is_some()
+    }
+
+    /// Where the log has ended before it lost committed records, until it is in sync again.
+    pub(crate) fn lost_end(&self) -> Option<Offset> {
+        self.lost_end
+    }
+
+    pub(crate) fn forget_lost_end(&mut self) {
+        self.lost_end = None;
+    }
+
+    #[inline]
+    pub(super) fn needs_care(&self) -> bool {
+        self.is_damaged() || self.has_due_checks() || self.is_damage_counted
     }
 }
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use base::{
     Instant, Loan, LogRateLimiter, Map, MemoryWaiter, Offset, Random, SortedSet, Token, Uuid,
 };
-use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket};
+use commitlog::{
+    Case, Cases, CopiedBatches, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket,
+};
 use config::SimpleSettings;
 use io_api::{FileOutcome, IoError};
 use protocol::ErrorCode;
@@ -23,7 +25,7 @@ use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
 use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
-use super::truncations::{Extent, Truncation, Truncations};
+use super::truncations::{Deferred, Extent, Truncation, Truncations};
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::setup::Setup;
@@ -81,6 +83,10 @@ pub enum ReplicaEvent {
     FollowerAppendFailed(PartitionKey),
     /// A follower's fetch position may have changed for another reason than an append.
     FollowerChanged(PartitionKey),
+    /// A log has due checks or damage, or no longer has.
+    NeedsCare(PartitionKey),
+    /// The leader has sent records that this follower cannot append.
+    CopyRejected(PartitionKey),
     /// Every log has closed or failed to close.
     AllClosed,
     /// A write to this log directory did not fit.
@@ -227,14 +233,43 @@ impl LogManager {
         self.start_truncation(cx, Truncation { token, offset: log_start, extent });
     }
 
+    /// See [`commitlog::Log::start_repair`]. Returns whether the repair runs.
+    pub(crate) fn start_repair(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        start: (Offset, Option<&CopiedBatches>),
+    ) -> bool {
+        let rate = cx.setup.budgets.repairs.clone();
+        self.logs
+            .run(cx, token, |log, now, effects, _| log.start_repair(now, start, rate, effects));
+        let is_repairing = self.logs[token].is_repairing();
+        if is_repairing {
+            // A move has a position in the old segment.
+            self.futures.restart(cx, &mut self.logs, token);
+        }
+        is_repairing
+    }
+
     fn start_truncation(&mut self, cx: &mut Context<'_>, truncation: Truncation) {
         let Truncation { token, offset, .. } = truncation;
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);
         self.logs.set_loading(token, true);
-        if !self.logs[token].start_truncation(offset) {
+        // A restart replaces the records with their copies in remote storage.
+        let loses_records = !matches!(truncation.extent, Extent::Restart(_));
+        if !self.logs[token].start_truncation(offset, loses_records) {
             truncation.run(cx, &mut self.logs);
-        } else if self.truncations.defer(truncation) {
+        } else if self.truncations.defer(Deferred::Start(truncation)) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
+    }
+
+    fn on_committed_removed(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.logs[token].on_committed_removed();
+        if self.closing.contains(&token) {
+            Deferred::Finish(token).run(cx, &mut self.logs);
+        } else if self.truncations.defer(Deferred::Finish(token)) {
             self.events.push(ReplicaEvent::CheckpointNeeded);
         }
     }
@@ -284,6 +319,8 @@ impl LogManager {
                 && !cancelled.contains(it)
         });
         self.closing.extend(deleting.chain(&open));
+        // These logs take no more records, so the final checkpoint is early enough for them.
+        self.closing.iter().for_each(|token| Deferred::Finish(*token).run(cx, &mut self.logs));
         if self.closing.is_empty() {
             self.events.push(ReplicaEvent::AllClosed);
         }
@@ -612,6 +649,8 @@ impl LogManager {
                 self.logs.set_loading(token, false);
                 return Some(LogUpdate::Truncated);
             }
+            LogEvent::NeedsCare => return self.on_care_needed(token),
+            LogEvent::CommittedRemoved => self.on_committed_removed(cx, token),
             LogEvent::Renamed => self.release_name(token),
             // A shutdown does not wait for disk space.
             LogEvent::DeletionDelayed => self.on_closed(token),
@@ -646,6 +685,14 @@ impl LogManager {
             LogEvent::Truncated { .. } => {}
         }
         None
+    }
+
+    fn on_care_needed(&mut self, token: Token) -> Option<LogUpdate> {
+        self.logs.count_damage(token);
+        let log = &self.logs[token];
+        self.events.push(ReplicaEvent::NeedsCare(log.key()));
+        // An upload may have waited.
+        (log.is_tiered() && !log.awaits_repair()).then_some(LogUpdate::SegmentPrepared)
     }
 
     fn on_move_event(&mut self, cx: &mut Context<'_>, token: Token, event: MoveEvent) {
@@ -758,7 +805,17 @@ impl LogManager {
 
 fn size_of_log(log: &ManagedLog, offset_lag: i64, is_future: bool) -> LogSize {
     let (key, directory, size_bytes) = (log.key(), log.directory(), log.size_bytes());
-    LogSize { key, directory, size_bytes, offset_lag, is_future, tiering: None }
+    let (is_damaged, is_checking) = (log.is_damaged(), log.has_due_checks());
+    LogSize {
+        key,
+        directory,
+        size_bytes,
+        offset_lag,
+        is_future,
+        is_damaged,
+        is_checking,
+        tiering: None,
+    }
 }
 
 fn search_error(is_corrupt: bool) -> ErrorCode {

@@ -104,6 +104,7 @@ impl Retention {
         if let Some(from) = self.producers {
             self.producers =
                 logs.scan(from, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
+                    logs[token].guard_expiry(cx.expiry_guard());
                     logs[token].expire_producers(cx.now)
                 });
         }
@@ -143,6 +144,7 @@ impl Retention {
 
     /// Returns whether the log should be checked again soon.
     fn check(cx: &mut Context<'_>, logs: &mut LogSet, token: Token) -> bool {
+        logs[token].guard_expiry(cx.expiry_guard());
         let up_to = logs[token].high_watermark();
         let is_full = logs.space(logs[token].directory()).is_full();
         let idle_for = if is_full { Duration::ZERO } else { PREALLOCATION_IDLE_MAX };

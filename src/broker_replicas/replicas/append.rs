@@ -356,6 +356,9 @@ fn try_append(
         {
             rejections.clear(now.mono, (log.key(), ()), batch);
         }
+    } else if let Some(rejection) = gap_after_election(&partitions[token], log, rejections, header)
+    {
+        return Ok(PartState::Done(rejection));
     }
     let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
     logs.schedule_flush(token);
@@ -373,6 +376,23 @@ fn overtaking(
     match log.check_producer(header) {
         Ok(None) if log.producer(header.producer_id).is_none() => Some(rejection),
         Err(ProducerError::OutOfOrderSequence { .. }) => Some(rejection),
+        _ => None,
+    }
+}
+
+/// librdkafka can send a batch to a new leader before it resends those that the old one refused.
+#[cold]
+fn gap_after_election(
+    partition: &Partition,
+    log: &ManagedLog,
+    rejections: &Rejections<PartitionKey>,
+    header: &BatchHeader,
+) -> Option<Appended> {
+    let may_have_moved = partition.is_replicated() && partition.leader_epoch().0 > 0;
+    match log.check_producer(header) {
+        Err(ProducerError::OutOfOrderSequence { last, .. }) if may_have_moved => {
+            rejections.check_gap((log.key(), ()), BatchSequence::of(header)?, last)
+        }
         _ => None,
     }
 }

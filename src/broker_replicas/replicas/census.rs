@@ -50,6 +50,7 @@ impl Census {
         }
         self.next_slot = 0;
         count_traffic(TopicId::ZERO, std::mem::take(&mut self.orphaned));
+        report.replicas.damages = logs.damages();
         report.replicas.isr_shrinks = self.isr_shrinks;
         report.replicas.isr_expands = self.isr_expands;
         true
@@ -75,6 +76,7 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
         counts.offline += 1;
         return;
     }
+    counts.damaged += u64::from(log.is_damaged());
     let is_leader = partition.is_leader();
     let replicas = partition.replication_factor();
     let in_sync = partition.followers().map_or(1, |leader| leader.isr().len());

@@ -301,7 +301,9 @@ fn append_all(
 ) -> Result<bool, InvalidBatches> {
     let batches = Batches::parse_into(spares.take(), records, log.end_offset())?.batches;
     let epochs = batches.iter().map(|batch| batch.header().leader_epoch);
-    let Some(epoch) = epochs.max() else { return Ok(false) };
+    // A leader sends the first batch whole or not at all, so its length must be damaged.
+    let incomplete = || InvalidBatches::Corrupt("the first batch is incomplete".to_owned());
+    let epoch = epochs.max().ok_or_else(incomplete)?;
     check_epoch(epoch, fetch_epoch)?;
     log.append_copied(now, &batches).map_err(refused)?;
     let has_transaction = batches.iter().any(|batch| batch.header().is_transactional());

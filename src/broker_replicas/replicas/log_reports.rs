@@ -43,5 +43,5 @@ fn summary(log: &ManagedLog, integrity: Integrity) -> LogSummary {
     let epochs = log.leader_epochs();
     let count = epochs.partition_point(|it| it.1 < end || is_emptied);
     let epochs = epochs[count.saturating_sub(EPOCHS_MAX)..count].to_vec();
-    LogSummary { integrity, is_damaged: log.lacks_start(), start, end, epochs }
+    LogSummary { integrity, is_damaged: log.has_damaged_segments(), start, end, epochs }
 }

@@ -193,6 +193,15 @@ impl Operations {
                 let producers = logs[partitions.replica(logs, key)?].producers();
                 Some(OperationOutput::DescribeProducers(producers.map(describe).collect()))
             }
+            Operation::VerifyLog(check) => {
+                let token = partitions.replica(logs, key)?;
+                match check.offset {
+                    Some(offset) => logs[token].suspect(offset),
+                    None => logs[token].request_checks(),
+                }
+                logs.request_care(token);
+                Some(OperationOutput::VerifyLog(()))
+            }
             Operation::DeleteRecords(deletion) => {
                 let token = partitions.leader(logs, key)?;
                 let start = delete_records(cx, logs, token, deletion.before)?;

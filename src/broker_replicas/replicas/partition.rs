@@ -84,6 +84,7 @@ impl Partition {
     ) {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
+        log.set_replicated(state.replicas.len() > 1);
         self.is_in_sync = state.isr.contains(&node);
         self.has_been_in_sync |= self.is_in_sync
             && state.leader != NodeId::NONE
@@ -92,6 +93,7 @@ impl Partition {
             is_internal(&log.partition().topic) && state.isr.len() < log.config().isr_min;
         // It stays set until the replica joins, or the high watermark would wait for it in vain.
         self.is_needed_in_isr = !self.is_in_sync && (self.is_needed_in_isr || is_short);
+        self.review_lost_end(log);
         self.replica_count = state.replicas.len();
         self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
         let isr_before = self.isr_len();
@@ -137,8 +139,21 @@ impl Partition {
     pub(super) fn on_opened(&mut self, log: &mut ManagedLog) {
         if !self.is_replicated() {
             log.set_high_watermark(log.written_end_offset());
+            log.forget_lost_end();
         }
+        if let Some(to) = log.lost_end() {
+            let (partition, from) = (log.partition(), log.end_offset());
+            tracing::error!(%partition, %from, %to, "the log is damaged: its end is missing");
+        }
+        self.review_lost_end(log);
         self.reset_epoch_start(log);
+    }
+
+    /// A replica in the ISR has fetched its lost end again, or was elected without it.
+    fn review_lost_end(&self, log: &mut ManagedLog) {
+        if self.has_been_in_sync {
+            log.forget_lost_end();
+        }
     }
 
     /// For a leader that was elected while its log was opening or truncating.

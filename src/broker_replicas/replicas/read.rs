@@ -140,6 +140,13 @@ impl Reader {
         let (log, committed) = (&logs[token], mode.read_committed);
         if error != ErrorCode::OFFSET_OUT_OF_RANGE || !log.is_remote(part.offset) {
             *fetched = Fetched::rejected(error);
+            if mode.source == FetchSource::Repair
+                && error == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && let Some(end) = log.missing_until(part.offset)
+            {
+                // Replicas that lack the same records must not wait for each other.
+                (fetched.error, fetched.log_start_offset) = (ErrorCode::REPLICA_NOT_AVAILABLE, end);
+            }
             return Ok(());
         }
         let request = read_request(mode, part, budget, log.readable_end(committed));
@@ -225,7 +232,9 @@ fn validate(
     let offset = part.offset;
     match mode.source {
         FetchSource::Leader => partition.check_leader(log)?,
-        FetchSource::AnyReplica | FetchSource::Nearest(_) => partition.check_replica(log)?,
+        FetchSource::AnyReplica | FetchSource::Repair | FetchSource::Nearest(_) => {
+            partition.check_replica(log)?
+        }
     }
     partition.count_work(0);
     partition.check_leader_epoch(part.leader_epoch)?;
@@ -316,7 +325,10 @@ fn plan_read(
         Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),
         Ok(Read::Busy) => return Err((token, Blocker::Busy)),
         Err(error) => {
+            logs.request_care_if_needed(token);
             return Ok(Err(match error {
+                // Every client retries this code, with the metadata that shows a handover.
+                ReadError::AwaitsRepair => ErrorCode::NOT_LEADER_OR_FOLLOWER,
                 ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
                 ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
                 ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,

@@ -5,7 +5,8 @@ use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex, SortedMap};
 use bytes::Bytes;
 use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use protocol::{
-    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG, UnknownTags,
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, HANDOVER_TAG, RESIGNATION_TAG,
+    UnknownTags,
 };
 use replication_rules::{IsrChange, IsrChangeError};
 use shard_messages::{PartitionKey, QuorumRequest};
@@ -31,7 +32,7 @@ pub enum IsrOutcome {
 pub struct AlterPartitionManager {
     /// The partition epoch of each change in the request.
     in_flight: SortedMap<PartitionKey, i32>,
-    /// Whether the request has resignations. The metadata shows their outcome.
+    /// Whether the request has resignations or a handover. The metadata shows their outcome.
     is_resigning: bool,
     retries: Vec<PartitionKey>,
     retry_at: Option<Instant>,
@@ -51,6 +52,18 @@ impl AlterPartitionManager {
     /// Sends changes by which this broker leaves ISRs, as the leader or as a follower.
     pub fn resign(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, IsrChange>) {
         self.send_tagged(cx, changes, &UnknownTags(vec![(RESIGNATION_TAG, Bytes::new())]));
+        self.is_resigning = true;
+    }
+
+    /// Asks for the election of `successor` in place of this broker.
+    pub fn hand_over(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        (unchanged, successor): (IsrChange, NodeId),
+    ) {
+        let field = (HANDOVER_TAG, Bytes::copy_from_slice(&successor.0.to_be_bytes()));
+        self.send_tagged(cx, SortedMap::from_iter([(key, unchanged)]), &UnknownTags(vec![field]));
         self.is_resigning = true;
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 
 use base::{
-    Duration, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId, Timers, Token,
-    TopicPartition,
+    Duration, ExpiryGuard, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId,
+    Timers, Token, TopicPartition,
 };
 use broker_replicas::mail::Requester;
 use broker_replicas::replicas::PartitionEvent;
@@ -77,6 +77,7 @@ pub(super) struct CoordinatorHost<M: Hosted> {
     config: M::Config,
     random: Random,
     image: Arc<Image>,
+    expiry: ExpiryGuard,
     partitions: SortedMap<PartitionKey, Instance<M>>,
     router: Router<M::Response>,
     held: SortedSet<PartitionKey>,
@@ -121,6 +122,7 @@ impl<M: Hosted> CoordinatorHost<M> {
             config,
             random,
             image: Arc::default(),
+            expiry: ExpiryGuard::Off,
             partitions: SortedMap::new(),
             router: Router::new(pending_max),
             held: SortedSet::new(),
@@ -281,6 +283,11 @@ impl<M: Hosted> CoordinatorHost<M> {
         }
     }
 
+    pub(super) fn guard_expiry(&mut self, guard: ExpiryGuard) {
+        self.expiry = guard;
+        self.partitions.values_mut().for_each(|it| it.coordinator.guard_expiry(guard));
+    }
+
     pub(super) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
         self.image = Arc::clone(image);
         for (key, instance) in &mut self.partitions {
@@ -417,6 +424,7 @@ impl<M: Hosted> CoordinatorHost<M> {
             timer: None,
             is_dirty: false,
         };
+        instance.coordinator.guard_expiry(self.expiry);
         instance.continue_load(now, logs, key);
         self.partitions.insert(key, instance);
         self.touch(key);

@@ -81,7 +81,8 @@ impl Loader {
                 }
                 None => {
                     replayed_bytes += self.chunk.len();
-                    let next = replay(std::mem::take(&mut self.chunk).freeze())?;
+                    let next = replay(std::mem::take(&mut self.chunk).freeze())
+                        .inspect_err(|_| logs.suspect(self.key, self.next_offset.max(log.start)))?;
                     if next <= self.next_offset {
                         return Ok(at_end);
                     }

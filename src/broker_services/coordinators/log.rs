@@ -29,6 +29,9 @@ pub(super) trait Logs {
     /// Starts reading a slice that [`Self::read`] returned.
     fn read_file(&mut self, key: PartitionKey, slice: FileSlice, tag: u64);
 
+    /// Has the records at `offset` checked for damage.
+    fn suspect(&mut self, key: PartitionKey, offset: Offset);
+
     /// Starts an append.
     fn append(&mut self, key: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode>;
 }
@@ -54,6 +57,10 @@ impl Logs for ReplicaLogs<'_, '_, '_> {
 
     fn read(&mut self, key: PartitionKey, from: Offset, bytes_max: u32) -> LoadRead {
         self.replicas.read(self.cx, key, from, bytes_max)
+    }
+
+    fn suspect(&mut self, key: PartitionKey, offset: Offset) {
+        self.replicas.suspect(key, offset);
     }
 
     fn read_file(&mut self, key: PartitionKey, slice: FileSlice, tag: u64) {

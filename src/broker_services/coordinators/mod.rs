@@ -18,7 +18,7 @@ mod transactions;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Instant, Map, Now, Random, Token};
+use base::{ExpiryGuard, Instant, Map, Now, Random, Token};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
 use broker_replicas::replicas::{CoordinatorLogs, Verification};
@@ -285,6 +285,12 @@ impl Coordinators {
         self.groups.on_file_read(now, key, tag, &result);
         self.transactions.on_file_read(now, key, tag, &result);
         self.shares.on_file_read(now, key, tag, &result);
+    }
+
+    pub fn guard_expiry(&mut self, guard: ExpiryGuard) {
+        self.groups.guard_expiry(guard);
+        self.transactions.guard_expiry(guard);
+        self.shares.guard_expiry(guard);
     }
 
     pub fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {

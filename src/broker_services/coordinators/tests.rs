@@ -115,6 +115,8 @@ struct FakeLog {
 }
 
 impl Logs for FakeLog {
+    fn suspect(&mut self, _: PartitionKey, _: Offset) {}
+
     fn state(&self, _: PartitionKey) -> Option<CoordinatorLog> {
         let written = Offset(self.written.len() as i64);
         Some(CoordinatorLog {

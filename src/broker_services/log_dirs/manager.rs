@@ -20,6 +20,7 @@ use shard_messages::{
 use super::checkpoints::CheckpointRounds;
 use super::inventory::inventory;
 use super::reserve::Reserve;
+use super::set_aside::SetAsideRetention;
 use super::strays::{self, Replicas};
 
 /// How long a full directory may hold up the loading, truncations and deletions of the others.
@@ -67,6 +68,7 @@ pub struct LogDirManager {
     /// The reserves of the online directories. They are watched from the start of the process,
     /// because the metadata log may need their space to open.
     reserves: SortedMap<u16, Reserve>,
+    set_aside: SortedMap<u16, SetAsideRetention>,
     /// Full directories whose partitions can be handed over only by fencing the broker.
     fencing: SortedSet<u16>,
     /// The broker epoch for the clean shutdown marker.
@@ -84,6 +86,7 @@ impl LogDirManager {
         Self {
             stage: Stage::Listing,
             reserves: reserves.collect::<SortedMap<_, _>>(),
+            set_aside: SortedMap::new(),
             fencing: SortedSet::new(),
             directories: Vec::new(),
             found: Vec::new(),
@@ -118,6 +121,7 @@ impl LogDirManager {
     pub fn begin_shutdown(&mut self, broker_epoch: i64) {
         self.broker_epoch = broker_epoch;
         self.reserves.clear();
+        self.set_aside.clear();
         if self.stage != Stage::Loaded {
             self.stage = Stage::Aborted;
             self.directories.iter_mut().for_each(Directory::abandon_preparation);
@@ -138,7 +142,11 @@ impl LogDirManager {
             let was_reading = self.reading.remove(&index);
             let found = &mut self.found[usize::from(index)];
             match result {
-                DirectoryEvent::Opened(listing) => *found = inventory(&listing),
+                DirectoryEvent::Opened(listing) => {
+                    *found = inventory(&listing);
+                    let retention = SetAsideRetention::new(cx, index, listing.set_aside);
+                    self.set_aside.insert(index, retention);
+                }
                 DirectoryEvent::FuturesFound(copies) => {
                     for copy in copies {
                         found.logs.get_mut(&copy).expect("it was listed").is_provisional = true;
@@ -337,6 +345,7 @@ impl LogDirManager {
         tracing::error!(%directory, %error, "log directory is offline");
         self.found[usize::from(index)].offline = Some(error.to_owned());
         self.reserves.remove(&index);
+        self.set_aside.remove(&index);
         self.fencing.remove(&index);
     }
 
@@ -387,7 +396,18 @@ impl LogDirManager {
         if let Some(effect) = reserve.on_file(cx.now.mono, done, self.stage == Stage::Loaded) {
             cx.files.file(cx.effects, effect, |step| FileStep::Reserve(index, step));
         }
+        if self.stage == Stage::Loaded
+            && let Some(retention) = self.set_aside.get_mut(&index)
+        {
+            retention.on_measured(cx, reserve.state().is_full());
+        }
         self.on_space(cx, index, before)
+    }
+
+    pub fn on_set_aside_file(&mut self, cx: &mut Context<'_>, index: u16, outcome: FileOutcome) {
+        if let Some(retention) = self.set_aside.get_mut(&index) {
+            retention.on_file(cx, outcome);
+        }
     }
 
     /// A write of any shard did not fit.

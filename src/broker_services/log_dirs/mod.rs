@@ -8,6 +8,7 @@ mod inventory;
 mod ledger;
 mod manager;
 mod reserve;
+mod set_aside;
 mod state;
 mod strays;
 

@@ -32,6 +32,10 @@ impl TieringHost for ShardHost<'_> {
         self.cx.now
     }
 
+    fn expiry_ms(&self) -> i64 {
+        self.cx.expiry_guard().earliest_ms(self.cx.now)
+    }
+
     fn replica(&self, key: Key) -> Option<Replica<'_>> {
         let TierReplica { log, is_leader, leader_epoch, replicated_log_start, policy } =
             self.logs.get(key_of(key))?;

@@ -58,10 +58,21 @@ impl Router {
                     let request = Request::DirectoryFailed { directory, error };
                     cx.request(Setup::PRIMARY, Token::NONE, request);
                 }
+                ReplicaEvent::NeedsCare(key) => {
+                    self.repairs.attend(cx.now.mono, self.replicas.logs(), key)
+                }
+                ReplicaEvent::CopyRejected(key) => {
+                    self.repairs.report_to_leader(cx, &mut self.client, self.replicas.logs(), key);
+                }
                 ReplicaEvent::AllClosed => self.on_logs_closed(cx),
             }
         }
         self.replicas.log_manager_mut().recycle_events(events);
+    }
+
+    #[inline(never)]
+    pub(super) fn advance_repairs(&mut self, cx: &mut Context<'_>) {
+        self.repairs.advance(cx, &mut self.client, &mut self.replicas, self.lifecycle.is_active());
     }
 
     pub(super) fn route_log_dir_events(

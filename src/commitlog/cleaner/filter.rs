@@ -26,7 +26,8 @@ pub(crate) struct Filter<'a> {
     pub(crate) map: &'a OffsetMap,
     /// The start of the round.
     pub(crate) now_ms: i64,
-    pub(crate) delete_retention_ms: i64,
+    /// The delete horizon of the batches that need one. `None` leaves that to a later round.
+    pub(crate) new_horizon: Option<i64>,
     pub(crate) last_records: &'a Map<ProducerId, LastRecord>,
     pub(crate) high_watermark: Offset,
 }
@@ -142,7 +143,7 @@ impl Filter<'_> {
                 return Ok(Some(whole));
             }
             let begins = filtering.wants_horizon && horizon.is_none();
-            let horizon = begins.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
+            let horizon = self.new_horizon.filter(|_| begins);
             filtering.pass = Pass::Writing(RetainedRecords::new(batch, horizon)?);
         }
         let Filtering { pass: Pass::Writing(writing), tally, .. } = filtering else {
@@ -165,10 +166,12 @@ impl Filter<'_> {
 
     /// The result after the first pass, unless the batch must be rewritten.
     fn decide(&self, batch: &Batch, filtering: &Filtering) -> Option<Filtered> {
-        let has_horizon = batch.header().delete_horizon_ms().is_some();
+        let gets_horizon = filtering.wants_horizon
+            && self.new_horizon.is_some()
+            && batch.header().delete_horizon_ms().is_none();
         match (filtering.tally.kept, filtering.tally.dropped) {
             (0, _) => Some(self.without_records(batch)),
-            (_, 0) if !filtering.wants_horizon || has_horizon => Some(Filtered::All),
+            (_, 0) if !gets_horizon => Some(Filtered::All),
             _ => None,
         }
     }
@@ -268,7 +271,8 @@ mod tests {
             (ProducerId(9), LastRecord::Marker(ProducerEpoch(4))),
         ];
         let last_records = &last_records.into_iter().collect();
-        let filter = Filter { map, now_ms, delete_retention_ms: 100, last_records, high_watermark };
+        let filter =
+            Filter { map, now_ms, new_horizon: Some(now_ms + 100), last_records, high_watermark };
         let mut filtering = Filtering::new(batch, fate, SEED).expect("it is whole");
         loop {
             // Pauses after each record, which must not change the result.

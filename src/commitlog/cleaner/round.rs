@@ -7,6 +7,7 @@
 //! | Stage | Action | After a crash |
 //! |---|---|---|
 //! | `Copying` | Retained records are written to `.log.cleaned`. | The files are discarded. |
+//! | `Patching` | A repair writes that file instead. | The files are discarded. |
 //! | `Sealing` | The indexes are written, and all files synced. | The files are discarded. |
 //! | `MarkingSwap` | `.cleaned` becomes `.swap`, durably. | Completed if all were renamed. |
 //! | `DeletingOld` | The old files become `.deleted`, durably. | The swap is completed. |
@@ -17,13 +18,15 @@
 
 use std::ops::Range;
 
-use base::{Duration, Instant, Now, Offset};
-use bytes::Bytes;
-use io_api::{FileEffect, FileOutcome, FileRef, IoErrorKind, Tunable};
+use base::{Duration, ExpiryGuard, Instant, Now, Offset, SharedRate};
+use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
 use super::scan::{Cursor, Output, Scan};
-use super::{CleanedSegment, CleanerContext, CleanerError, CleaningLimits, LastRecord, selection};
+use super::{
+    CleanedSegment, CleanerContext, CleanerError, CleaningLimits, LastRecord, Patch, selection,
+};
 use crate::index::EntryCounts;
+use crate::integrity::{Damage, DamageKind};
 use crate::names;
 use crate::segment::mark_file_deleted;
 use crate::segments::{Segments, total_bytes};
@@ -48,6 +51,7 @@ pub(super) struct Round {
     /// The stage is being repeated, so files that were already renamed are missing.
     is_retry: bool,
     is_aborted: bool,
+    is_repair: bool,
     uncleanable: Option<Offset>,
     limits: CleaningLimits,
     /// When the I/O so far is within the rate limit.
@@ -60,6 +64,7 @@ pub(super) struct Round {
 enum Stage {
     Mapping(Cursor),
     Copying(Box<Group>),
+    Patching(Box<Patch>),
     Sealing(Box<Group>),
     MarkingSwap(Box<Group>, Phase),
     DeletingOld(Swapped, Vec<FileRef>, Phase),
@@ -81,6 +86,8 @@ struct Group {
     cursor: Cursor,
     output: Output,
     written_back: u32,
+    /// In a repair, the offsets of the segment that the output does not cover.
+    unrepaired: Option<Range<Offset>>,
 }
 
 /// A cleaned segment that is in the log, and whose files do not have their final names yet.
@@ -97,6 +104,7 @@ struct Swapped {
 impl Round {
     pub(super) fn new(
         now: Now,
+        expiry: ExpiryGuard,
         segments: &Segments,
         dirty: Range<Offset>,
         high_watermark: Offset,
@@ -105,9 +113,33 @@ impl Round {
         let (partition, first_dirty, limit) = (segments.partition(), dirty.start, dirty.end);
         tracing::info!(%partition, %first_dirty, %limit, "compaction started");
         let first = segments[segments.index_containing(first_dirty)].base;
+        let scan = Scan::new(now, expiry, first, dirty, high_watermark, &limits);
+        Self::in_stage(now, scan, Stage::Mapping(Cursor::at(segments, first)), limits)
+    }
+
+    /// A round without dirty offsets, which therefore ends after the swap of `patch`.
+    pub(super) fn repairing(
+        now: Now,
+        patch: Patch,
+        rate: SharedRate,
+        out: &mut LogEffects,
+    ) -> Self {
+        let (base, rate) = (patch.remaining.start, Some(rate));
+        let limits =
+            CleaningLimits { map_bytes: 0, map_load_factor: 0.5, loan: None, rate, hash_seed: 0 };
+        let scan = Scan::new(now, ExpiryGuard::Paused, base, base..base, base, &limits);
+        patch.output.create_files(STEP, out);
         Self {
-            scan: Scan::new(now, first, dirty, high_watermark, &limits),
-            stage: Stage::Mapping(Cursor::at(segments, first)),
+            outstanding: 1,
+            ..Self::in_stage(now, scan, Stage::Patching(Box::new(patch)), limits)
+        }
+    }
+
+    fn in_stage(now: Now, scan: Scan, stage: Stage, limits: CleaningLimits) -> Self {
+        Self {
+            scan,
+            is_repair: matches!(stage, Stage::Patching(_)),
+            stage,
             outstanding: 0,
             resume_at: None,
             needs_retry: false,
@@ -119,6 +151,20 @@ impl Round {
             bytes_read: 0,
             bytes_written: 0,
         }
+    }
+
+    pub(super) fn is_repair(&self) -> bool {
+        self.is_repair
+    }
+
+    /// The repair, if nothing happens until it gets batches from another replica.
+    pub(super) fn waiting_patch(&self) -> Option<&Patch> {
+        let Stage::Patching(patch) = &self.stage else { return None };
+        (self.outstanding == 0 && self.resume_at.is_none()).then_some(patch)
+    }
+
+    pub(super) fn patch_mut(&mut self) -> Option<&mut Patch> {
+        if let Stage::Patching(patch) = &mut self.stage { Some(patch) } else { None }
     }
 
     pub(super) fn is_swapping(&self) -> bool {
@@ -146,6 +192,10 @@ impl Round {
         if self.is_swapping() && !cx.is_log_deleted {
             return false;
         }
+        if let (Stage::Patching(patch), 0) = (&self.stage, self.outstanding) {
+            self.outstanding = patch.output.discard(cx.segments.directory(), STEP, out) as usize;
+            (self.stage, self.resume_at) = (Stage::Discarding, None);
+        }
         let Some(resume_at) = self.resume_at.take() else { return false };
         match &mut self.stage {
             Stage::Copying(group) => {
@@ -167,10 +217,14 @@ impl Round {
     ) -> Result<(), CleanerError> {
         self.outstanding = self.outstanding.saturating_sub(1);
         let result = match outcome {
+            FileOutcome::Read(result) if let Stage::Patching(patch) = &mut self.stage => {
+                patch.on_read(result);
+                Ok(())
+            }
             FileOutcome::Read(result) => result.map(|bytes| {
                 self.bytes_read += bytes.len() as u64;
                 self.throttle(now, bytes.len());
-                self.scan.set_unprocessed(bytes);
+                self.scan.on_read(bytes);
             }),
             outcome => outcome.done(),
         };
@@ -205,7 +259,8 @@ impl Round {
             return false;
         }
         self.is_retry = self.resume_at.take().is_some() && self.is_swapping();
-        let is_scanning = matches!(self.stage, Stage::Mapping(_) | Stage::Copying(_));
+        let is_scanning =
+            matches!(self.stage, Stage::Mapping(_) | Stage::Copying(_) | Stage::Patching(_));
         let is_throttled = self.throttled_until > now.mono + THROTTLE_DELAY_MIN;
         self.resume_at = if std::mem::take(&mut self.needs_retry) {
             Some(now.mono + RETRY_BACKOFF)
@@ -238,6 +293,7 @@ impl Round {
             Some(latest) => {
                 tracing::info!(%partition, %latest, keys, read, written, "compaction finished");
             }
+            None if self.is_repair => {}
             None => tracing::info!(%partition, keys, read, written, "compaction aborted"),
         }
         end
@@ -255,7 +311,7 @@ impl Round {
             Stage::Copying(group) if !self.is_aborted => {
                 (&mut group.cursor, Some(&mut group.output))
             }
-            _ => return self.scan.set_unprocessed(Bytes::new()),
+            _ => return self.scan.drop_unprocessed(),
         };
         let (segment, is_mapping) = (cursor.segment, output.is_none());
         if let Err(reason) = self.scan.process(cx, cursor, output) {
@@ -287,6 +343,11 @@ impl Round {
                 group.output.segment.discard(cx.segments.directory(), STEP, out);
                 Stage::Discarding
             }
+            Stage::Patching(patch) if self.is_aborted => {
+                patch.output.discard(cx.segments.directory(), STEP, out);
+                Stage::Discarding
+            }
+            Stage::Patching(patch) => self.patch(now, cx, patch, out),
             Stage::Copying(group) => self.copy(now, cx.segments, group, out),
             Stage::Sealing(group) => Stage::MarkingSwap(group, Phase::Rename),
             Stage::MarkingSwap(group, Phase::Rename) => Stage::MarkingSwap(group, Phase::Sync),
@@ -352,9 +413,46 @@ impl Round {
         let segment = CleanedSegment::new(segments.directory(), first, last.modified_ms);
         segment.create_files(STEP, out);
         let output = Output { segment, last_records: last_records.collect() };
-        let group =
-            Group { last: last.base, cursor: Cursor::at(segments, first), output, written_back: 0 };
+        let group = Group {
+            last: last.base,
+            cursor: Cursor::at(segments, first),
+            output,
+            written_back: 0,
+            unrepaired: None,
+        };
         Some(Stage::Copying(Box::new(group)))
+    }
+
+    /// Like [`Self::copy`], but it has no effect while the patch needs another replica.
+    fn patch(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        mut patch: Box<Patch>,
+        out: &mut LogEffects,
+    ) -> Stage {
+        patch.process(cx);
+        let base = patch.output.segment().base;
+        if let Some(bytes) = patch.output.write(STEP, out) {
+            self.throttle(now, bytes as usize);
+        } else if patch.output.bytes() - patch.written_back
+            >= WRITE_BACK_BYTES.get(cx.segments.tuning())
+        {
+            patch.output.write_back(patch.written_back, STEP, out);
+            patch.written_back = patch.output.bytes();
+        } else if patch.is_complete() {
+            patch.output.seal(cx.segments.directory(), STEP, out);
+            let output = Output { segment: patch.output, last_records: Default::default() };
+            let (cursor, unrepaired) = (Cursor::at(cx.segments, base), Some(patch.remaining));
+            let group = Group { last: base, cursor, output, written_back: 0, unrepaired };
+            return Stage::Sealing(Box::new(group));
+        } else if let Some(FileSlice { file, position, length }) = patch.next_read() {
+            out.push(FileEffect::Read { token: STEP, file, position, length });
+        } else if let Some(damage) = cx.integrity.damaged.get_mut(&base) {
+            damage.kind =
+                if patch.is_file_gone { DamageKind::Missing } else { DamageKind::Corrupt };
+        }
+        Stage::Patching(patch)
     }
 
     /// Writes the retained batches, reads more, or seals the output at the end of the group.
@@ -420,6 +518,26 @@ fn replace_segments(cx: &mut CleanerContext<'_>, group: Group) -> Stage {
     tracing::debug!(%partition, %base, segments = old.len(), before, bytes, "compacted segments");
     cx.searcher.invalidate(segments, base, group.last);
     cx.tail.forget_below(next);
+    let damage = cx.integrity.damaged.remove(&base);
+    if damage.is_some_and(|it| it.kind != DamageKind::Corrupt) {
+        // It cannot follow a rename, and its path is about to name the new file.
+        old.iter().for_each(|segment| segment.revoke());
+    }
+    if let Some(Range { start: from, end }) = group.unrepaired {
+        tracing::info!(%partition, segment = %base, to = %from, bytes, "repaired a segment");
+        if from < end {
+            segments.insert_placeholder(from);
+            let rest = Damage {
+                kind: DamageKind::Missing,
+                from,
+                has_failed: false,
+                is_end_unchecked: false,
+            };
+            cx.integrity.damaged.insert(from, rest);
+        }
+    }
+    cx.integrity.unchecked_ends.extend(damage.filter(|it| it.is_end_unchecked).map(|_| base));
+    cx.integrity.retain(segments);
     let (mut files, mut remaining) = (Vec::new(), Vec::new());
     for segment in &old {
         // The producer snapshot at the start of the new segment stays.

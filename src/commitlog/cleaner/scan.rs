@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use base::{Map, Now, Offset, ProducerId};
+use base::{ExpiryGuard, Map, Now, Offset, ProducerId};
 use bytes::Bytes;
 use io_api::Tunable;
 use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
@@ -21,7 +21,8 @@ const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct Scan {
-    started_ms: i64,
+    started: Now,
+    expiry: ExpiryGuard,
     /// The offsets whose keys are mapped. No segment at or after the end is cleaned. A full map or
     /// a corrupt segment lowers the end.
     dirty: Range<Offset>,
@@ -34,6 +35,8 @@ pub(super) struct Scan {
     unprocessed: Bytes,
     /// The size of the read that they are from.
     read_length: usize,
+    /// Whether the last read returned nothing, although the segment has more batches.
+    is_read_empty: bool,
     /// Their first batch, if it has taken more than one turn.
     current: Option<(StoredBatch, Work)>,
 }
@@ -98,6 +101,7 @@ impl Cursor {
 impl Scan {
     pub(super) fn new(
         now: Now,
+        expiry: ExpiryGuard,
         first_segment: Offset,
         dirty: Range<Offset>,
         high_watermark: Offset,
@@ -105,7 +109,8 @@ impl Scan {
     ) -> Self {
         let records_max = u64::try_from(dirty.end.0 - dirty.start.0).unwrap_or(0);
         Self {
-            started_ms: now.wall_ms,
+            started: now,
+            expiry,
             dirty,
             high_watermark,
             hash_seed: limits.hash_seed,
@@ -114,6 +119,7 @@ impl Scan {
             transactions: OpenTransactions::new(first_segment),
             unprocessed: Bytes::new(),
             read_length: 0,
+            is_read_empty: false,
             current: None,
         }
     }
@@ -148,7 +154,12 @@ impl Scan {
         self.transactions = OpenTransactions::new(first_segment);
     }
 
-    pub(super) fn set_unprocessed(&mut self, bytes: Bytes) {
+    pub(super) fn drop_unprocessed(&mut self) {
+        (self.unprocessed, self.is_read_empty) = (Bytes::new(), false);
+    }
+
+    pub(super) fn on_read(&mut self, bytes: Bytes) {
+        self.is_read_empty = bytes.is_empty();
         self.read_length = bytes.len();
         self.unprocessed = bytes;
     }
@@ -165,6 +176,9 @@ impl Scan {
         cursor: &mut Cursor,
         mut output: Option<&mut Output>,
     ) -> Result<(), String> {
+        if std::mem::take(&mut self.is_read_empty) {
+            return Err(format!("cannot read beyond byte {}", cursor.position));
+        }
         let mut rest = std::mem::take(&mut self.unprocessed);
         let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
@@ -265,8 +279,11 @@ impl Scan {
     ) -> Result<Option<Work>, String> {
         let filter = Filter {
             map: &self.map,
-            now_ms: self.started_ms,
-            delete_retention_ms: cx.config.delete_retention_ms,
+            now_ms: self.expiry.earliest_ms(self.started),
+            new_horizon: self
+                .expiry
+                .latest_ms(self.started)
+                .map(|it| it.saturating_add(cx.config.delete_retention_ms)),
             last_records: &output.last_records,
             high_watermark: self.high_watermark,
         };

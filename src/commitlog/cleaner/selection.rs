@@ -42,7 +42,7 @@ pub(super) fn cleanable_end(
     }
     let is_recent = |segment: &Segment| {
         let largest = segment.largest_timestamp.get().filter(|largest| *largest >= 0);
-        largest.unwrap_or(segment.modified_ms) > now.wall_ms.saturating_sub(lag_ms)
+        largest.unwrap_or(segment.modified_ms) > cx.expiry.earliest_ms(now).saturating_sub(lag_ms)
     };
     Some(segments[first..stable].iter().position(is_recent).map_or(stable, |recent| first + recent))
 }

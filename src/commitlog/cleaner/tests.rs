@@ -746,6 +746,18 @@ fn corrupt_batches_are_not_copied() {
 }
 
 #[test]
+fn a_segment_whose_reads_end_early_is_not_cleaned() {
+    let name = "00000000000000000000.log";
+    for end in [0, 30] {
+        let (mut bench, _) = dirty_log(config());
+        let content = bench.content(name).to_vec();
+        bench.disk.false_end = Some((Bench::path(name), end));
+        clean_all(&mut bench);
+        assert_eq!((bench.log.state(), bench.content(name)), (LogState::Open, &content[..]));
+    }
+}
+
+#[test]
 fn a_batch_with_another_base_offset_is_not_cleaned() {
     let name = "00000000000000000000.log";
     let (bench, _) = dirty_log(config());

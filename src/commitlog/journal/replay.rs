@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use base::{SortedMap, SortedSet};
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
-use io_api::{IoError, Tunable, Tuning};
+use io_api::{ExpectedRead, IoError, ListedSizes, Tunable, Tuning};
 
 use super::format::{MarkerId, PAGE_BYTES, journal_entries, parse_marker_name};
 use crate::names;
@@ -25,6 +25,7 @@ pub(crate) struct ReplayStep(usize);
 #[derive(Debug)]
 pub(crate) struct Replay {
     journals: Vec<PathBuf>,
+    sizes: ListedSizes,
     tuning: Tuning,
     stage: Stage,
     /// The effects of the stage, and the indexes of those that have yet to start.
@@ -52,10 +53,16 @@ enum Stage {
 
 impl Replay {
     /// `logs` are the directories of the logs and future replicas.
-    pub(crate) fn new(journals: Vec<PathBuf>, logs: Vec<PathBuf>, tuning: Tuning) -> Self {
+    pub(crate) fn new(
+        journals: Vec<PathBuf>,
+        sizes: ListedSizes,
+        logs: Vec<PathBuf>,
+        tuning: Tuning,
+    ) -> Self {
         let list = |directory| FileEffect::List { token: (), directory };
         Self {
             journals,
+            sizes,
             tuning,
             stage: Stage::Listing,
             waiting: (0..logs.len()).collect(),
@@ -93,7 +100,10 @@ impl Replay {
         self.in_flight -= 1;
         let result = match self.stage {
             Stage::Listing => outcome.listed().map(|entries| self.on_listed(step, &entries)),
-            Stage::Reading => outcome.read().map(|content| self.on_read(&content)),
+            Stage::Reading => {
+                let expected = self.sizes.observe(&self.effects[step.0]);
+                ExpectedRead::check(expected, outcome).read().map(|content| self.on_read(&content))
+            }
             // A failed sync must not be repeated, whatever its cause.
             Stage::Syncing => {
                 outcome.done().map_err(|it| IoError { kind: IoErrorKind::Other, ..it })

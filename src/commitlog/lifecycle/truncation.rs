@@ -18,6 +18,7 @@ use crate::names;
 use crate::searcher::Searcher;
 use crate::segment::{Segment, mark_file_deleted};
 use crate::segments::Segments;
+use crate::set_aside::Piece;
 use crate::step::{LogEffects, LogStep, Step, ignore_missing};
 
 const STEP: LogStep = LogStep(Step::Truncate);
@@ -53,6 +54,8 @@ pub(crate) struct Truncation {
     refusal: Option<IoError>,
     /// Whether a step was refused, and no later one has succeeded.
     waits_for_space: bool,
+    /// The base offset of the segment that [`Self::next_piece`] has returned last.
+    offered: Option<Offset>,
 }
 
 /// What follows the outcome of an effect.
@@ -76,6 +79,8 @@ enum Stage {
     TruncatingSegment,
     SyncingSegment,
     SyncingNewSegment,
+    /// The files are complete, and the log is not reloaded yet.
+    Done,
 }
 
 impl TruncationTarget {
@@ -131,6 +136,7 @@ impl Truncation {
             outstanding: 0,
             refusal: None,
             waits_for_space: false,
+            offered: None,
         }
     }
 
@@ -145,6 +151,22 @@ impl Truncation {
     /// Whether it waits for space and has no effect in flight.
     pub(crate) fn is_stalled(&self) -> bool {
         self.waits_for_space && self.outstanding == 0
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.stage == Stage::Done
+    }
+
+    /// The batches that [`Self::advance`] is about to remove. Each piece is returned once.
+    pub(crate) fn next_piece(&mut self, segments: &Segments) -> Option<Piece> {
+        let is_movable = !self.removed.is_empty();
+        let segment = self.removed.last().or(segments.last())?;
+        let (base, range) =
+            (segment.base, if is_movable { 0 } else { self.position }..segment.bytes);
+        let is_due = self.stage == Stage::SyncingRenames
+            && !range.is_empty()
+            && self.offered.replace(base) != Some(base);
+        is_due.then(|| Piece { base, log: segments.log_of(segment), range, is_movable })
     }
 
     /// Takes the outcome of one effect.
@@ -223,7 +245,9 @@ impl Truncation {
             }
             Stage::SyncingRenames if let Some(segment) = self.removed.pop() => {
                 let files = segment.files(segments.directory(), self.emptied != Some(segment.base));
-                let files: Vec<_> = files.into_iter().map(|(_, file)| file).collect();
+                let mut files: Vec<_> = files.into_iter().map(|(_, file)| file).collect();
+                // The `.log` may have been set aside.
+                files.retain(|file| file.path().starts_with(segments.directory()));
                 files.iter().for_each(|file| mark_file_deleted(file, STEP, out));
                 self.stage = Stage::RenamingFiles;
                 deleter.revoke_replaced_by(&files);
@@ -266,11 +290,12 @@ impl Truncation {
                 });
                 self.stage = Stage::SyncingSegment;
             }
-            Stage::SyncingRenames | Stage::SyncingSegment | Stage::SyncingNewSegment => {
-                return true;
-            }
+            Stage::SyncingRenames
+            | Stage::SyncingSegment
+            | Stage::SyncingNewSegment
+            | Stage::Done => self.stage = Stage::Done,
         }
-        false
+        self.is_done()
     }
 }
 

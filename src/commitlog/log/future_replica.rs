@@ -174,6 +174,11 @@ impl Log {
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
         self.replace_epochs(&old.epochs);
         self.highest_remote = old.highest_remote;
+        self.config.is_replicated = old.config.is_replicated;
+        if self.config.is_replicated && self.log_start_offset() > Offset(0) {
+            // The file must explain the segments that were deleted during the move.
+            self.epochs.keep_from(self.segments[0].base);
+        }
         let snapshot_end = self.producers.snapshot_end();
         self.producers = std::mem::take(&mut old.producers);
         self.producers.set_snapshot_end(snapshot_end);

@@ -1,6 +1,6 @@
 //! Routes background work on an open log: retention, segment deletion and compaction.
 
-use base::{Instant, Now, Offset};
+use base::{ExpiryGuard, Instant, Now, Offset};
 use io_api::{FileOutcome, IoErrorKind, IoResult};
 
 use super::{Handled, Log};
@@ -99,6 +99,11 @@ impl Log {
 
 /// Retention and segment deletion.
 impl Log {
+    /// Limits what retention, compaction and the expiry of producers delete from now on.
+    pub fn guard_expiry(&mut self, guard: ExpiryGuard) {
+        self.expiry = guard;
+    }
+
     /// Raises the log start offset to `new_start`, and deletes the segments below it. The caller
     /// has limited it to the high watermark.
     ///
@@ -150,7 +155,7 @@ impl Log {
             self.apply_local_retention(now, limits, up_to, out);
             return false;
         }
-        let expired = retention::expired_count(now, &self.segments, limits);
+        let expired = retention::expired_count(now, self.expiry, &self.segments, limits);
         if expired == count && can_roll && up_to >= end {
             self.roll_empty(now, end, out);
         }
@@ -174,7 +179,7 @@ impl Log {
 
     /// Expires idle producers. Call it every `producer.id.expiration.check.interval.ms`.
     pub fn expire_producers(&mut self, now: Now) {
-        self.producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        self.producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
         if self.producers.is_full() {
             tracing::warn!(
                 partition = %self.partition(),
@@ -215,6 +220,7 @@ impl Log {
             self.deleter.delete_oldest(&mut self.segments, due, out);
             self.searcher.clear_cache();
             self.aborted.truncate_from_start(self.segments[0].base);
+            self.integrity.retain(&self.segments);
         }
     }
 
@@ -297,7 +303,8 @@ impl Log {
         out: &mut LogEffects,
     ) -> Option<Cleanable> {
         let is_compacted = self.config.compact && !self.awaits_tiering_config();
-        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() {
+        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() || self.awaits_repair()
+        {
             return None;
         }
         let (cleaner, mut cx) = self.cleaner();
@@ -362,8 +369,9 @@ impl Log {
         }
     }
 
-    fn cleaner(&mut self) -> (&mut Cleaner, CleanerContext<'_>) {
+    pub(super) fn cleaner(&mut self) -> (&mut Cleaner, CleanerContext<'_>) {
         let cx = CleanerContext {
+            expiry: self.expiry,
             config: &self.config,
             producers: &self.producers,
             sealer: &self.sealer,
@@ -372,6 +380,7 @@ impl Log {
             deleter: &mut self.deleter,
             searcher: &mut self.searcher,
             tail: &mut self.tail,
+            integrity: &mut self.integrity,
             is_log_deleted: self.lifecycle.is_deleted(),
         };
         (&mut self.cleaner, cx)

@@ -1,6 +1,7 @@
 //! Drives the operations of `lifecycle.rs`: recovery, truncation, renaming, closing and deletion.
 
-use base::{Now, Offset, Uuid};
+use base::{Now, Offset, Token, Uuid};
+use bytes::Bytes;
 use io_api::{FileOutcome, IoResult};
 
 use super::{Handled, Log};
@@ -144,6 +145,12 @@ impl Log {
             self.appender.assume_preallocated();
         }
         self.cleaner.truncate_to(end_offset);
+        if is_reload {
+            self.reload_damage();
+        } else {
+            self.integrity.unchecked_ends = recovered.unchecked_ends;
+            self.integrity.is_start_in_doubt = self.segments.has_remote_part();
+        }
         self.apply_tiering_config();
         let log_start_offset = self.log_start_offset();
         match is_reload {
@@ -154,12 +161,12 @@ impl Log {
 
     /// A producer has last written no later than the segment with its last record was modified.
     fn load_producers(&mut self, now: Now, mut producers: Producers) {
-        producers.estimate_write_times(&self.producers, |offset| {
+        producers.estimate_write_times(now.wall_ms, &self.producers, |offset| {
             let modified_ms = self.segments[self.segments.index_containing(offset)].modified_ms;
             // Some tools reset the times of the files that they copy.
             if modified_ms > 0 { modified_ms.min(now.wall_ms) } else { now.wall_ms }
         });
-        producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
         self.producers = producers;
     }
 }
@@ -197,6 +204,10 @@ impl Log {
     ) {
         let offset = self.truncation_offset(offset);
         self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: false }));
+        if self.searcher.cached(offset).is_err() {
+            // That search may have failed on a short read.
+            self.searcher.clear_cache();
+        }
         self.advance_lifecycle(now, out, events);
     }
 
@@ -242,6 +253,7 @@ impl Log {
         }
         if target.offset >= self.end_offset() && !target.is_full {
             self.lifecycle.apply(Input::Finish);
+            self.committed = None;
             // An epoch without records may start here.
             self.epochs.truncate_from_end(target.offset);
             self.write_epochs(now, out);
@@ -249,11 +261,26 @@ impl Log {
         } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
             if self.invalidate_entries(self.segments.active().base, out) {
                 self.start_truncation(plan, target.is_full);
-                self.advance_truncation(now, out);
+                self.advance_truncation(now, out, events);
             }
         } else {
             // Any search outcome leads here again, so a refusal needs no retry timer.
             self.searcher.locate(&self.segments, target.offset, out);
+        }
+    }
+
+    /// A truncation removes the whole segment if it cannot find its position there. A short read
+    /// must not cause that.
+    pub(super) fn check_search_read(
+        &self,
+        search: Token,
+        read: IoResult<Bytes>,
+    ) -> IoResult<Bytes> {
+        match self.lifecycle.operation() {
+            Some(Operation::Draining(_)) => {
+                self.searcher.require_bytes(&self.segments, search, read?)
+            }
+            _ => read,
         }
     }
 
@@ -298,7 +325,7 @@ impl Log {
         let was_waiting = truncation.waits_for_space();
         match truncation.on_done(result, out)? {
             TruncationProgress::Pending => {}
-            TruncationProgress::StageDone => self.advance_truncation(now, out),
+            TruncationProgress::StageDone => self.advance_truncation(now, out, events),
             TruncationProgress::Postponed(_) if is_deleted => self.lifecycle.apply(Input::Finish),
             TruncationProgress::Postponed(cause) => {
                 events.extend((!was_waiting).then_some(LogEvent::NoSpace { cause }));
@@ -309,12 +336,33 @@ impl Log {
     }
 
     /// Takes the next step on the files, and reloads the log after the last one.
-    fn advance_truncation(&mut self, now: Now, out: &mut LogEffects) {
+    pub(super) fn advance_truncation(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        if self.start_transfer(now, out) {
+            return;
+        }
         let Some(Operation::Truncating(truncation)) = self.lifecycle.operation_mut() else {
             return;
         };
         let delay = self.config.file_delete_delay;
         if !truncation.advance(now, delay, &mut self.segments, &mut self.deleter, out) {
+            return;
+        }
+        match self.committed.take() {
+            Some(it) if it.is_confirmed() && !self.lifecycle.is_deleted() => {
+                events.push(LogEvent::CommittedRemoved)
+            }
+            _ => self.finish_truncation(out),
+        }
+    }
+
+    /// Reloads the log after [`LogEvent::CommittedRemoved`]. At any other time it does nothing.
+    pub fn finish_truncation(&mut self, out: &mut LogEffects) {
+        if !matches!(self.lifecycle.operation(), Some(Operation::Truncating(it)) if it.is_done()) {
             return;
         }
         // The reload deletes the remaining segments if the log now ends below its start offset.

@@ -1,11 +1,11 @@
 //! Routes reads and searches, and answers queries about epochs, producers and transactions.
 
-use base::{LeaderEpoch, Offset, ProducerId};
+use base::{LeaderEpoch, Offset, ProducerId, Token};
 use bytes::Bytes;
-use io_api::FileRef;
+use io_api::{FileRef, IoErrorKind, IoResult};
 use records::BatchHeader;
 
-use super::Log;
+use super::{Handled, Log};
 use crate::aborted::AbortedTransaction;
 use crate::lifecycle::LogState;
 use crate::producers::{EarlierBatch, ProducerError, ProducerState};
@@ -84,6 +84,9 @@ impl Log {
         if let Some(batches) = self.tail.read(offset, up_to, bytes_max as usize, at_least_one) {
             return Ok(Read::Plan(ReadPlan::cached(&request, batches)));
         }
+        if self.has_damaged_segments() || self.has_due_checks() {
+            self.check_present(offset)?;
+        }
         let may_locate = !self.lifecycle.is_renaming();
         Reader { segments: &self.segments, searcher: &mut self.searcher, may_locate }
             .read(&request, out)
@@ -99,6 +102,11 @@ impl Log {
         request: ReadRequest,
         out: &mut LogEffects,
     ) -> Result<Read, ReadError> {
+        // The markers that abort these records may be among the missing ones.
+        if self.has_damaged_segments() && self.integrity.missing().any(|it| it > request.offset) {
+            self.start_read(&request)?;
+            return Err(ReadError::AwaitsRepair);
+        }
         let full = match self.read(request, out)? {
             Read::Plan(plan) => plan,
             pending => return Ok(pending),
@@ -140,8 +148,41 @@ impl Log {
     }
 
     fn search_timestamp(&mut self, timestamp: Option<i64>, out: &mut LogEffects) -> Option<Ticket> {
-        let may_search = self.lifecycle.may_open_files();
+        let may_search =
+            self.lifecycle.may_open_files() && self.integrity.missing().next().is_none();
         may_search.then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
+    }
+
+    /// A missing file fails a sole replica. Any other log has the segment restored.
+    pub(super) fn on_search_read(
+        &mut self,
+        token: Token,
+        result: IoResult<Bytes>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        let base =
+            self.searcher.segment_of(token).filter(|it| self.segments.index_of(*it).is_some());
+        let mut is_abandoned = self.lifecycle.is_deleted();
+        // The log must be idle, because a truncation would repeat its lookup forever.
+        if let (Err(cause), Some(base), false) = (&result, base, is_abandoned)
+            && cause.kind == IoErrorKind::NotFound
+            && (self.config.is_replicated || self.integrity.missing().any(|it| it == base))
+            && self.lifecycle.is_idle()
+        {
+            self.on_file_missing(base);
+            is_abandoned = true;
+        }
+        self.searcher.on_read(&mut self.segments, (token, result), is_abandoned, out, events)?;
+        self.suspect_searched();
+        self.limit_caches();
+        Ok(())
+    }
+
+    fn suspect_searched(&mut self) {
+        if let Some(base) = self.searcher.take_corrupt() {
+            self.suspect(base);
+        }
     }
 
     /// Whether a lookup or a search is running.
@@ -180,6 +221,7 @@ impl Log {
         events: &mut Vec<LogEvent>,
     ) {
         self.searcher.scan_batches(&self.segments, budget, is_shared, out, events);
+        self.suspect_searched();
     }
 }
 

@@ -125,7 +125,7 @@ impl Log {
 
     /// Writes a higher log start to the epoch file, if a crash must not undo it.
     pub(super) fn record_start(&mut self, now: Now, start: Offset, out: &mut LogEffects) {
-        if !self.is_tiered() && !self.config.may_become_tiered {
+        if !self.is_tiered() && !self.config.may_become_tiered && !self.config.is_replicated {
             return;
         }
         let uncopied = self.copied_end();
@@ -155,6 +155,7 @@ impl Log {
 
     /// A log that is not tiered starts where its local segments do.
     pub(super) fn apply_tiering_config(&mut self) {
+        self.resolve_start();
         if !self.is_tiered() {
             self.highest_remote = None;
             self.uploads.cancel();
@@ -176,7 +177,11 @@ impl Log {
         broker_id: NodeId,
         out: &mut LogEffects,
     ) -> NextSegment {
-        if !self.copies_segments() || !self.lifecycle.is_idle() || !self.cleaner.is_idle() {
+        if !self.copies_segments()
+            || !self.lifecycle.is_idle()
+            || !self.cleaner.is_idle()
+            || self.awaits_repair()
+        {
             return NextSegment::None;
         }
         let index = self.segments.index_containing(from.max(self.local_log_start_offset()));
@@ -301,6 +306,7 @@ impl Log {
                 partition = %self.partition(), %base,
                 "a segment has a damaged batch header or contradictory leader epochs"
             );
+            self.suspect(base);
             return self.fail_epoch_check(index);
         };
         self.segments.at_mut(index).epoch_check = EpochCheck::Passed;
@@ -336,7 +342,7 @@ impl Log {
         up_to: Offset,
         out: &mut LogEffects,
     ) {
-        let expired = retention::expired_count(now, &self.segments, limits);
+        let expired = retention::expired_count(now, self.expiry, &self.segments, limits);
         let (active, end) = (self.segments.active().base, self.end_offset());
         let mut limit = self.copied_end().min(up_to).min(self.sealer.sealed_end(&self.segments));
         // Without the segments, recovery could not restore an epoch that the file lacks.

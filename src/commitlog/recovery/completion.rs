@@ -57,7 +57,11 @@ impl Recovery {
         outstanding += self.write_aborted(out);
         outstanding += self.remove_snapshots(out);
         outstanding += self.sync_recovered(out);
-        let log_start = if self.may_be_tiered() { start } else { start.max(self.segments[0].base) };
+        let log_start = if self.may_be_tiered() {
+            start
+        } else {
+            self.kept_start.unwrap_or(start.max(self.segments[0].base))
+        };
         self.found.log_start_offset = log_start;
         let end = self.last.end;
         if self.epochs.truncate_from_end(end.plus(1)) {
@@ -163,6 +167,7 @@ impl Recovery {
             self.found.recovery_point.min(end_offset)
         };
         Progress::Done(Box::new(Recovered {
+            unchecked_ends: self.ends_to_check(),
             segments: std::mem::take(&mut self.segments),
             index: std::mem::take(&mut self.last.index),
             first_timestamp: self.last.first_timestamp,
@@ -178,7 +183,7 @@ impl Recovery {
     }
 
     /// Reports records that the checkpoints promise and the files lack, for example after a file
-    /// system repair. They cannot be restored.
+    /// system repair. Only another replica can restore them.
     pub(super) fn report_missing_records(&mut self) {
         let Some(first) = self.segments.first().map(|first| first.base) else { return };
         let Checkpoints { clean_shutdown, recovery_point, log_start_offset, .. } = self.found;

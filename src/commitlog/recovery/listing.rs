@@ -44,6 +44,7 @@ impl Recovery {
                 }
                 (names::INDEX | names::TIME_INDEX | names::TRANSACTION_INDEX, None) => {
                     orphans.push(entry.name.clone());
+                    self.orphans.insert(base);
                 }
                 _ => {}
             }

@@ -61,6 +61,7 @@ impl Recovery {
         if let Some(message) = self.find_remote_start(first) {
             return Ok(Progress::Unreadable(message));
         }
+        self.kept_start = self.start_of_missing(first);
         let is_clean = self.found.clean_shutdown;
         let skips = is_clean && !self.is_reload() && self.rebuild.found.is_empty();
         if skips && !self.waiting.is_empty() {
@@ -137,7 +138,7 @@ impl Recovery {
                     let (partition, log) = (&self.params.partition, replay.log.path());
                     tracing::warn!(%partition, ?invalid, log = %log.display(), "invalid batch");
                 }
-                match walked.is_err() || bytes.is_empty() {
+                match walked.is_err() {
                     true => self.replay_from(now, replay.at + 1, out),
                     false => self.continue_replay(now, replay, out),
                 }

@@ -118,7 +118,7 @@ impl Swap {
                     end = header.next_offset();
                     ControlFlow::Continue(())
                 });
-                if bytes.is_empty() || walked.is_err() {
+                if walked.is_err() {
                     return Ok(SwapProgress::Unreadable(self.damaged(base)));
                 }
                 return Ok(self.continue_walk(base, end, scanner, out));

@@ -17,6 +17,10 @@ use crate::segment::SegmentFiles;
 pub(super) struct Walk {
     pub(super) files: SegmentFiles,
     pub(super) log: FileRef,
+    /// The same file, if its batches must be read from the disk itself.
+    pub(super) uncached: Option<FileRef>,
+    /// The position and length of the last read whose bytes were written again.
+    pub(super) rewritten: Option<(u64, u32)>,
     pub(super) scanner: Scanner,
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,
@@ -40,11 +44,6 @@ impl Walk {
         (epochs, log_start): (&mut Epochs, Offset),
         rebuild: &mut Rebuild,
     ) -> bool {
-        if bytes.is_empty() {
-            // The file is shorter than it was in the listing.
-            self.invalid = Some(Invalid::Torn);
-            return false;
-        }
         let base = self.files.base;
         let loaded = (!self.recovers).then(|| self.index.offsets().last().copied()).flatten();
         let mut new_epoch = false;

@@ -70,6 +70,10 @@ impl OffsetSearch {
         self.segment
     }
 
+    pub(super) fn is_walking(&self) -> bool {
+        matches!(self.stage, Stage::Walk(_))
+    }
+
     pub(super) fn next_read(&self, segments: &Segments) -> Next {
         let at = segments.index_from(self.segment);
         match &self.stage {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use base::{Instant, Now, Offset, PartitionIndex, TopicPartition, Uuid};
 use bytes::Bytes;
 use io_api::{
-    DirectoryEntry, FileEffect, FileOutcome, FileSlice, IoError, IoErrorKind, IoResult, Part,
+    DirectoryEntry, FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult,
+    Part,
 };
 use records::{Batch, BatchBuilder, Batches, Compression, HEADER_BYTES, NewRecord};
 
@@ -26,6 +27,10 @@ pub(crate) struct Disk {
     /// How often each kind of effect was performed.
     pub(crate) performed: BTreeMap<&'static str, usize>,
     pub(crate) bytes_read: usize,
+    /// How many of the next reads that bypass the page cache fail.
+    pub(crate) failing_uncached_reads: usize,
+    /// Reads of this file end at this position, whatever its size.
+    pub(crate) false_end: Option<(PathBuf, usize)>,
 }
 
 impl Disk {
@@ -40,7 +45,8 @@ impl Disk {
     pub(crate) fn perform<T>(&mut self, effect: FileEffect<T>) -> Option<(T, FileOutcome)> {
         let (kind, token, outcome) = match effect {
             FileEffect::Read { token, file, position, length } => {
-                let result = self.read(&file.path(), position, length);
+                let result =
+                    self.check_uncached(&file).and(self.read(&file.path(), position, length));
                 self.bytes_read += result.as_ref().map_or(0, Bytes::len);
                 ("read", token, FileOutcome::Read(result))
             }
@@ -117,8 +123,16 @@ impl Disk {
         bytes
     }
 
+    fn check_uncached(&mut self, file: &FileRef) -> IoResult<()> {
+        let fails = file.is_uncached() && self.failing_uncached_reads > 0;
+        self.failing_uncached_reads -= usize::from(fails);
+        if fails { Err(io_error(IoErrorKind::Other)) } else { Ok(()) }
+    }
+
     fn read(&self, path: &Path, position: u64, length: u32) -> IoResult<Bytes> {
         let content = self.files.get(path).ok_or_else(|| io_error(IoErrorKind::NotFound))?;
+        let false_end = self.false_end.as_ref().filter(|(file, _)| file == path);
+        let content = false_end.and_then(|(_, end)| content.get(..*end)).unwrap_or(content);
         let begin = usize::try_from(position).expect("small").min(content.len());
         let end = (begin + length as usize).min(content.len());
         Ok(Bytes::copy_from_slice(&content[begin..end]))

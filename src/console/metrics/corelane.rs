@@ -17,7 +17,7 @@ const SERVER: [Definition<ServerReport>; 4] = [
     ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
 ];
 
-const DISK: [Definition<DiskWork>; 10] = [
+const DISK: [Definition<DiskWork>; 12] = [
     ("write_bytes_per_second", "The recent rate of appends.", |it| it.write_bytes_per_second),
     ("dirty_bytes", "Appended bytes that are not written back.", |it| it.dirty_bytes),
     ("dirty_limit_bytes", "The dirty bytes at which appends wait.", |it| it.dirty_limit_bytes),
@@ -30,6 +30,8 @@ const DISK: [Definition<DiskWork>; 10] = [
     ("pending_removal_bytes", "Bytes of deleted files that are being freed.", |it| {
         it.pending_removal_bytes
     }),
+    ("set_aside_files", "Files of committed records that were truncated.", |it| it.set_aside_files),
+    ("set_aside_bytes", "The size of those files.", |it| it.set_aside_bytes),
 ];
 const DISK_MICROS: [Definition<DiskWork>; 3] = [
     ("write_back_seconds_total", "Time in write-backs.", |it| it.write_back_micros),
@@ -61,6 +63,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
     stages(out, sample);
     followers(out, sample);
     quorum_lag(out, sample);
+    clock(out, sample);
     disks(out, sample);
     super::moves::write(out, sample);
     if !sample.node.data.is_empty() {
@@ -163,6 +166,14 @@ fn stages(out: &mut Exposition, sample: &Sample) {
         })
     });
     out.histograms("corelane_request_stage_seconds", "Request time by stage.", each.collect());
+}
+
+fn clock(out: &mut Exposition, sample: &Sample) {
+    let report = sample.node.quorum.as_ref();
+    let disagrees = report.map(|it| f64::from(u8::from(it.clock_disagrees)));
+    out.single("corelane_clock_disagrees", "1 if other nodes have another time.", disagrees);
+    let skew = report.map(|it| it.clock_skew_ms as f64 / 1e3);
+    out.single("corelane_clock_skew_seconds", "How far it is ahead of the cluster's time.", skew);
 }
 
 fn disks(out: &mut Exposition, sample: &Sample) {

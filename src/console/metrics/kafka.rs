@@ -150,6 +150,16 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
     for (name, help, value) in REPLICA_MANAGER {
         out.single(&format!("kafka_server_replicamanager_{name}"), help, value(&counts) as f64);
     }
+    out.single(
+        "corelane_damaged_replicas",
+        "Replicas with corrupt or missing records.",
+        counts.damaged as f64,
+    );
+    out.single(
+        "corelane_replica_damages_total",
+        "Times that a replica was found damaged.",
+        counts.damages as f64,
+    );
     for (name, help, value) in PARTITION {
         let each = replicas.values().take(PARTITIONS_MAX);
         let each = each.map(|it| (partition_labels(it), value(it) as f64));

@@ -103,12 +103,13 @@ fn a_partition_below_its_minimum_is_an_outage_wherever_that_is_set() {
 
 #[test]
 fn nodes_and_disks_count_and_missing_knowledge_is_not_health() {
-    let cases: [(Change, &str); 11] = [
+    let cases: [(Change, &str); 12] = [
         (|_| {}, "healthy: Healthy"),
         (|it| it.snapshot = None, "unknown: Partly checked"),
         (|it| it.snapshot().lagging_voters = None, "unknown: Partly checked"),
         (|it| it.leader().directories.clear(), "unknown: Partly checked"),
         (|it| it.snapshot().lagging_voters = Some(vec![1]), "degraded: Controller down"),
+        (|it| it.snapshot().clock_skews = [(2, -60_000)].into(), "degraded: Clocks disagree"),
         (|it| it.snapshot().brokers[0].responded = false, "degraded: 1 unreachable"),
         (|it| it.leader().responded = false, "unavailable: Offline partitions"),
         (|it| it.leader().directories[0].is_online = false, "degraded: Log directory offline"),

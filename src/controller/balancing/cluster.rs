@@ -110,7 +110,7 @@ pub(super) fn write(
                 ConfigChange::Delete => None,
             };
             let altered = vec![((*key).to_owned(), value)];
-            records.extend(configs::records_of(image, &resource_of(resource), altered)?);
+            records.extend(configs::records_of(params, image, &resource_of(resource), altered)?);
             return Ok(());
         }
         Action::Elect(TopicPartition { topic, partition }) => {
@@ -132,7 +132,7 @@ pub(super) fn write(
     let partition_index = name.partition.0;
     let requested = ReassignablePartition { partition_index, replicas, ..Default::default() };
     let rules = ElectionRules::of(params, image, topic);
-    reassignments::alter(rules, image, topic, &requested, false, records)
+    reassignments::alter(params, rules, image, topic, &requested, false, records)
 }
 
 fn resource_of(resource: &ConfigResource) -> Resource {

@@ -10,6 +10,7 @@ use metadata::{Broker, Controller, Image, ResourceType, SharedMap};
 use super::settings::Settings;
 use super::survey::Findings;
 use crate::placement::can_take_partitions;
+use crate::safe_stop::PermittedStops;
 
 #[derive(Debug)]
 pub(super) struct Stability {
@@ -87,6 +88,9 @@ impl Stability {
         }
         if let Some(id) = image.brokers().keys().find(|id| is_in_maintenance(image, **id)) {
             return Some(format!("broker {id} is in maintenance"));
+        }
+        if let Some(id) = PermittedStops::of(image).running_broker() {
+            return Some(format!("broker {id} has a permission to stop"));
         }
         let lost = self.lost(now, settings);
         let is_cordoned = |id| image.broker(id).is_some_and(|it| !can_take_partitions(it));

@@ -6,7 +6,7 @@ use protocol::safe_stop::{StopRequest, StopResponse};
 
 use crate::Params;
 
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 /// A response names at most this many partitions of each kind.
 const PARTITIONS_NAMED_MAX: usize = 5;
 /// It names at most this many nodes.
@@ -113,7 +113,7 @@ pub(super) fn has_online_replica(broker: &Broker, partition: &Partition) -> bool
 }
 
 /// Any replica can become the leader and apply its own default, so the highest one counts.
-fn default_min_isr(params: &Params, image: &Image, request: &StopRequest) -> usize {
+pub(super) fn default_min_isr(params: &Params, image: &Image, request: &StopRequest) -> usize {
     let of_broker = |name: &str| dynamic_min_isr(image, ResourceType::Broker, name);
     let shared = of_broker("").unwrap_or_else(|| {
         let own = params.config.settings().get(MIN_ISR).and_then(config::Value::to_text);
@@ -122,7 +122,7 @@ fn default_min_isr(params: &Params, image: &Image, request: &StopRequest) -> usi
     image.brokers().keys().filter_map(|id| of_broker(&id.to_string())).fold(shared, usize::max)
 }
 
-fn dynamic_min_isr(image: &Image, kind: ResourceType, name: &str) -> Option<usize> {
+pub(super) fn dynamic_min_isr(image: &Image, kind: ResourceType, name: &str) -> Option<usize> {
     image.configs_of(kind, name)?.get(MIN_ISR)?.trim().parse().ok()
 }
 

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | keeps running | expires after [`LIFETIME`], which a new active controller starts again |
 //! | is a broker that is shutting down, or has stopped | does not expire |
-//! | registers as a new process, or is unregistered | ends |
+//! | registers as a new process | ends |
+//! | is unregistered | expires as if it kept running, because it may still be a voter |
 
 use balancer::records::{NO_CLIENT, VALUE_KEY};
 use base::{Duration, Instant, NodeId, SortedMap, Uuid};
@@ -38,7 +39,7 @@ impl Process {
 
     fn is_replaced_by(self, current: Self) -> bool {
         let roles = [(self.broker, current.broker), (self.controller, current.controller)];
-        roles.iter().any(|(own, current)| own.is_some() && own != current)
+        roles.iter().any(|(own, current)| own.is_some() && current.is_some() && own != current)
     }
 }
 
@@ -102,6 +103,14 @@ impl Permissions {
         });
         Vec::from_iter(entries).join(",")
     }
+}
+
+/// The holders in the record, without those that have restarted since its last update.
+pub(super) fn holders(image: &Image) -> impl Iterator<Item = NodeId> {
+    let entries = stored(image).split(',').filter_map(parse).take(PERMISSIONS_MAX);
+    entries
+        .filter(|(node, it)| !it.is_replaced_by(Process::registered(image, *node)))
+        .map(|it| it.0)
 }
 
 fn stored(image: &Image) -> &str {

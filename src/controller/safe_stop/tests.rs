@@ -2,9 +2,11 @@
 
 use base::Uuid;
 use metadata::{Record, ResourceType};
+use protocol::alter_partition_reassignments_request::ReassignablePartition;
 use protocol::{ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
 
 use super::*;
+use crate::partition_change::ElectionRules;
 use crate::tests::harness::{after, image_with_brokers, params};
 
 const ALL: &[i32] = &[1, 2, 3];
@@ -98,6 +100,27 @@ impl Cluster {
         let first = self.ask_once(node);
         self.pass(1);
         if first.starts_with("Safe") { first } else { self.ask_once(node) }
+    }
+
+    fn reassign(&self, target: Option<&[i32]>) -> Result<(), ApiError> {
+        let (Self { params, image, .. }, replicas) = (self, target.map(<[i32]>::to_vec));
+        let topic = image.topic(TOPIC).unwrap();
+        let (rules, records) = (ElectionRules::of(params, image, topic), &mut Vec::new());
+        let requested = ReassignablePartition { replicas, ..Default::default() };
+        crate::reassignments::alter(params, rules, image, topic, &requested, true, records)
+    }
+
+    fn set_min_isr(
+        &mut self,
+        kind: ResourceType,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(), ApiError> {
+        let altered = [(impact::MIN_ISR.to_owned(), value.map(str::to_owned))].into();
+        let resource = metadata::Resource::new(kind, name);
+        let records = crate::configs::records_of(&self.params, &self.image, &resource, altered)?;
+        self.image = after(&self.image, &records);
+        Ok(())
     }
 
     fn may_stop(&mut self, node: i32) -> bool {
@@ -261,5 +284,85 @@ fn a_broker_has_rejoined_once_it_is_in_the_isrs_that_it_can_join() {
         let image = Cluster::new(partition, ALL).image;
         let has_rejoined = |id| has_rejoined_isrs(&image, image.broker(NodeId(id)).unwrap());
         assert_eq!([1, 2, 3, 4].map(has_rejoined), expected);
+    }
+}
+
+#[test]
+fn a_reassignment_must_not_depend_on_a_node_that_may_stop() {
+    let cases: [(_, Option<&[i32]>, _); 9] = [
+        (partition(ALL, ALL), Some(&[2, 3, 4]), true),
+        (partition(ALL, ALL), Some(&[1, 3]), true),
+        (partition(ALL, ALL), Some(&[1, 2]), false),
+        (partition(&[1], &[1]), Some(&[2]), false),
+        (partition(&[1], &[1]), Some(&[1, 2]), false),
+        (partition(&[1, 2], &[1, 2]), Some(&[3, 2]), true),
+        (partition(&[1, 2], &[1, 2]), Some(&[2]), false),
+        (moving(ALL), None, true),
+        (moving(&[2, 3, 4]), None, false),
+    ];
+    for (partition, target, is_allowed) in cases {
+        let mut cluster = Cluster::new(partition.clone(), &[9]);
+        cluster.set_min_isr(ResourceType::Broker, "", Some("2")).unwrap();
+        assert!(cluster.may_stop(2));
+        assert_eq!(cluster.reassign(target).is_ok(), is_allowed, "{partition:?} {target:?}");
+        cluster.pass(60);
+        cluster.reassign(target).unwrap();
+    }
+}
+
+#[test]
+fn the_minimum_isr_rises_only_as_far_as_a_permitted_stop_allows() {
+    let (mut cluster, topic) = (Cluster::new(partition(ALL, ALL), &[9]), ResourceType::Topic);
+    assert!(cluster.may_stop(1));
+    for case @ (kind, name, value, is_allowed) in [
+        (ResourceType::Broker, "", Some("3"), false),
+        (topic, "t", Some("3"), false),
+        (topic, "t", Some("2"), true),
+        (ResourceType::Broker, "", Some("3"), true),
+        (topic, "t", None, false),
+    ] {
+        let error = cluster.set_min_isr(kind, name, value).err().map(|it| it.code);
+        assert_eq!(error, (!is_allowed).then_some(ErrorCode::POLICY_VIOLATION), "{case:?}");
+    }
+    cluster.change_broker(1, |it| it.incarnation_id = Uuid([1; 16]));
+    cluster.set_min_isr(topic, "t", None).unwrap();
+}
+
+#[test]
+fn unregistering_neither_removes_a_needed_replica_nor_ends_a_permission_early() {
+    let mut cluster = Cluster::new(partition(&[1, 2], &[1, 2]), ALL);
+    assert!(cluster.may_stop(1));
+    assert_eq!(PermittedStops::of(&cluster.image).running_broker(), Some(NodeId(1)));
+    for (broker_id, is_allowed) in [(2, false), (4, true), (1, true)] {
+        let request = protocol::UnregisterBrokerRequest { broker_id, ..Default::default() };
+        let proposal = crate::unregister_broker(&cluster.params, &cluster.image, &request);
+        assert_eq!(proposal.response.error_code == ErrorCode::NONE, is_allowed, "{broker_id}");
+        cluster.image = after(&cluster.image, &proposal.records);
+    }
+    assert!(!cluster.may_stop(3));
+    cluster.pass(60);
+    assert!(cluster.may_stop(3));
+}
+
+#[test]
+fn the_voters_change_only_if_a_majority_outlasts_the_permitted_stops() {
+    let mut cluster = Cluster::new(partition(ALL, ALL), ALL);
+    assert!(cluster.may_stop(1));
+    // Node 9 is down.
+    let voters = |ids: &[i32]| Vec::from_iter(ids.iter().map(|id| (NodeId(*id), *id != 9)));
+    for (before, after, is_allowed) in [
+        (ALL, &[1, 2][..], false),
+        (ALL, &[2, 3], true),
+        (ALL, &[1, 2, 3, 4], true),
+        (&[1, 2, 3, 4], ALL, true),
+        (&[1, 2, 3, 4, 9], &[1, 2, 3, 9], false),
+        (&[1, 2, 9], &[1, 2], true),
+        (&[1, 2], &[1], false),
+        (&[2], &[1, 2], false),
+        (&[2, 3], ALL, true),
+    ] {
+        let stops = PermittedStops::of(&cluster.image);
+        let result = stops.check_voters(&voters(before), &voters(after));
+        assert_eq!(result.is_ok(), is_allowed, "{before:?} {after:?}");
     }
 }

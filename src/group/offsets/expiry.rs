@@ -34,7 +34,7 @@ impl OffsetManager {
     ) -> Option<TopicPartition> {
         turn.charge(GROUP_WORK);
         let since = unused_since(groups, id);
-        let now_ms = turn.now.wall_ms;
+        let now_ms = turn.expiry.earliest_ms(turn.now);
         let (expired, last) = select(turn, self.offsets.of_after(id, after), |partition, value| {
             self.is_expired(value, since, now_ms)
                 && !groups.is_subscribed(id, &partition.0)

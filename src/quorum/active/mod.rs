@@ -10,7 +10,7 @@ use controller::balancing::Balancer;
 use controller::safe_stop::{ClusterView, SafeStops};
 use controller::{Activation, ApiError, MutationQuotas, OfflinePartitions, Params, Proposal};
 use io_api::{Tunable, Tuning};
-use metadata::{Draft, Image, VersionedRecord};
+use metadata::{Draft, VersionedRecord};
 use protocol::safe_stop::{StopRequest, StopResponse};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
 
@@ -274,7 +274,7 @@ impl ActiveController {
             }
             let mut has_more = false;
             if !driver.is_disk_full() {
-                let proposal = self.run(now, task, params, driver.timeline().applied());
+                let proposal = self.run(now, task, params, driver);
                 driver.append(now, proposal.records);
                 has_more = proposal.response;
             }
@@ -311,7 +311,14 @@ impl ActiveController {
     }
 
     /// Returns the task's records, and whether it may have more work.
-    fn run(&mut self, now: Now, task: Task, params: &Params, image: &Image) -> Proposal<bool> {
+    fn run(
+        &mut self,
+        now: Now,
+        task: Task,
+        params: &Params,
+        driver: &RaftDriver,
+    ) -> Proposal<bool> {
+        let image = driver.timeline().applied();
         match task {
             Task::WriteNoOp => {
                 let record = VersionedRecord { record: NoOpRecord::default().into(), version: 0 };
@@ -327,7 +334,10 @@ impl ActiveController {
                 self.offline.reconsider();
                 controller::elect_unclean_leaders(params, image)
             }
-            Task::RemoveExpiredTokens => controller::remove_expired_tokens(image, now.wall_ms),
+            Task::RemoveExpiredTokens => {
+                let guard = driver.clocks().keeper().time().expiry;
+                controller::remove_expired_tokens(image, guard.earliest_ms(now))
+            }
         }
     }
 }

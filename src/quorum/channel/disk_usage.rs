@@ -205,6 +205,8 @@ mod tests {
             size_bytes: 1,
             offset_lag: 0,
             is_future: false,
+            is_damaged: false,
+            is_checking: false,
             tiering: Default::default(),
         };
         usage.on_sizes((0..3_000).rev().map(size).collect());

@@ -3,6 +3,7 @@
 
 use acl::{Operation, Resource};
 use controller::{ApiError, Proposal};
+use protocol::clocks::ClockSkew;
 use protocol::replica_logs::OfflinePartition;
 use protocol::safe_stop::StopRequest;
 use protocol::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
@@ -27,6 +28,7 @@ pub(super) fn as_active(
         OfflinePartition::write(&found, &mut response.unknown_tags);
     }
     let Some(stop) = validated(&cx.local(), request).map_err(ApiError::plain)? else {
+        ClockSkew::write_all(&cx.driver.clocks().skews(), &mut response.unknown_tags);
         return Ok(Proposal::no_records(response));
     };
     let proposal = cx.active.request_stop(cx.now, cx.params, cx.driver, &stop)?;

@@ -6,7 +6,7 @@ mod placement;
 use std::sync::Arc;
 
 use acl::Authorizer;
-use base::{LogLevels, Offset, ShardId, Token, Uuid};
+use base::{ClusterTime, LogLevels, Offset, ShardId, Token, Uuid};
 use io_api::{Effect, Effects};
 use metadata::{Image, TopicChange};
 use raft::Raft;
@@ -25,6 +25,7 @@ pub(crate) struct Publisher {
     placer: ShardPlacer,
     log_levels: Arc<LogLevels>,
     is_electing: bool,
+    time: ClusterTime,
 }
 
 impl Publisher {
@@ -36,6 +37,7 @@ impl Publisher {
             placer: ShardPlacer::new(params.config.node_id, params.data_shards),
             log_levels: Arc::clone(&params.log_levels),
             is_electing: false,
+            time: ClusterTime::default(),
         }
     }
 
@@ -121,6 +123,11 @@ impl Publisher {
         std::mem::replace(&mut self.is_electing, is_electing) != is_electing
     }
 
+    /// Returns whether it has changed.
+    pub(crate) fn set_time(&mut self, time: ClusterTime) -> bool {
+        std::mem::replace(&mut self.time, time) != time
+    }
+
     /// Posts the current state to every data shard, once there is an image.
     pub(crate) fn post(
         &self,
@@ -142,6 +149,7 @@ impl Publisher {
             broker_epoch,
             incarnation,
             is_obsolete,
+            time: self.time,
         };
         for shard in 0..self.data_shards {
             let message = Message::Published(published.clone());

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use base::{Slab, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
+use controller::ApiError;
 use io_api::Effects;
+use protocol::clocks::ClockVerdict;
 use protocol::{ErrorCode, RequestFrame};
 use raft::{FetchContent, Rejection, Reply, ReplyBody, RequestId, SnapshotContent};
 use shard_messages::Message;
 
-use super::wire::Codec;
+use super::wire::{self, Codec};
 use crate::envelope;
 use crate::metadata_log::store::{Store, StoreReadError};
 use crate::params::controller_listener;
@@ -32,11 +34,13 @@ pub(crate) struct RaftRequest {
     pub(crate) envelope: Option<Box<RequestFrame>>,
     /// The listener on which it arrived. The response names the leader's endpoint for it.
     pub(crate) listener: Option<Arc<str>>,
+    /// For the response to a Fetch that reports its sender's clock.
+    pub(crate) clock: Option<ClockVerdict>,
 }
 
 impl RaftRequest {
     pub(crate) fn new(codec: Codec, frame: RequestFrame) -> Self {
-        Self { codec, frame, envelope: None, listener: None }
+        Self { codec, frame, envelope: None, listener: None, clock: None }
     }
 }
 
@@ -85,6 +89,13 @@ impl InboundRequests {
             },
         }
         None
+    }
+
+    /// Responds to an admitted request that raft has not seen.
+    pub(super) fn refuse_voter_change(&mut self, id: RequestId, error: &ApiError) {
+        let Some(entry) = self.in_progress.remove(Token::from_bits(id.0)) else { return };
+        let response = wire::refuse_voter_change(&entry.request.frame, error);
+        self.queue(entry, response);
     }
 
     /// Queues the response, or first reads its payload from the store.
@@ -154,10 +165,14 @@ impl InboundRequests {
     }
 
     fn respond(&mut self, entry: Entry, reply: &Result<Reply, ErrorCode>) {
-        let RaftRequest { codec, frame, envelope, listener } = entry.request;
+        let RaftRequest { codec, frame, listener, clock, .. } = &entry.request;
         let listener = listener.as_ref().unwrap_or(&self.listener);
-        let mut response = (codec.encode_response)(&frame, listener, reply);
-        if let Some(envelope) = envelope {
+        let response = (codec.encode_response)(frame, listener, reply, *clock);
+        self.queue(entry, response);
+    }
+
+    fn queue(&mut self, entry: Entry, mut response: ResponseFrame) {
+        if let Some(envelope) = entry.request.envelope {
             response = response.and_then(|inner| envelope::wrap_response(&envelope, &inner));
         }
         self.responses.push_back((entry.from, response));
@@ -171,7 +186,6 @@ mod tests {
     use raft::{LeaderInfo, VoterEndpoint};
 
     use super::*;
-    use crate::raft_driver::wire;
     use crate::testing::{SHARD, config, frame, response_body};
 
     /// The error code if the request is not admitted.
@@ -197,7 +211,7 @@ mod tests {
         let reply = Ok(Reply { leader_info, body: Err(Rejection::NotLeaderOrFollower) });
         for (listener, port) in [(None, 1), (Some("SECOND".into()), 2)] {
             let frame = frame(&FetchRequest::default());
-            let request = RaftRequest { codec: wire::FETCH, frame, envelope: None, listener };
+            let request = RaftRequest { listener, ..RaftRequest::new(wire::FETCH, frame) };
             inbound.respond(Entry { from: SHARD, request, reply: None }, &reply);
             let (_, response) = inbound.next_response().unwrap();
             assert_eq!(response_body::<FetchRequest>(response).node_endpoints[0].port, port);

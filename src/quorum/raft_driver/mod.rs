@@ -9,6 +9,7 @@ mod leaderless;
 pub(crate) mod peers;
 pub(crate) mod prepared;
 mod settings;
+mod voter_changes;
 pub(crate) mod wire;
 
 use std::collections::VecDeque;
@@ -20,6 +21,7 @@ use metadata::{Timeline, VersionedRecord};
 use raft::{ElectionWritten, Output, Peer, Raft, Reply, RequestId};
 use shard_messages::Message;
 
+use crate::clock::{Clocks, Verdict};
 use crate::metadata_log::loader::Loader;
 use crate::metadata_log::replay::{self, InvalidBatch};
 use crate::metadata_log::snapshots::Snapshots;
@@ -81,6 +83,7 @@ pub(crate) struct RaftDriver {
     bootstrap_records: Vec<VersionedRecord>,
     inbound: InboundRequests,
     leaderless: Leaderless,
+    clocks: Clocks,
     /// Among the records that this node has appended as the leader.
     unclean_elections: u64,
 }
@@ -105,6 +108,7 @@ impl RaftDriver {
             bootstrap_records: Vec::new(),
             inbound: InboundRequests::new(config),
             leaderless: Leaderless::default(),
+            clocks: Clocks::new(params),
             unclean_elections: 0,
         }
     }
@@ -119,6 +123,20 @@ impl RaftDriver {
 
     pub(crate) fn timeline(&self) -> &Timeline {
         &self.timeline
+    }
+
+    pub(crate) fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+
+    /// Takes the node's own clocks, and returns the time to use.
+    pub(crate) fn observe_clock(&mut self, own: Now) -> Now {
+        self.clocks.observe(own, &self.raft, self.timeline.applied());
+        self.clocks.keeper().time().correct(own)
+    }
+
+    pub(crate) fn on_clock_verdict(&mut self, verdict: Verdict) {
+        self.clocks.on_verdict(verdict);
     }
 
     pub(crate) fn unclean_elections(&self) -> u64 {
@@ -229,9 +247,13 @@ impl RaftDriver {
         Some(high_watermark)
     }
 
-    pub(crate) fn on_request(&mut self, now: Now, from: Requester, request: RaftRequest) {
+    pub(crate) fn on_request(&mut self, now: Now, from: Requester, mut request: RaftRequest) {
+        request.clock = self.clocks.on_request(&request.frame, &self.raft, self.timeline.applied());
         if let Some((id, request)) = self.inbound.admit(from, request, self.is_running()) {
-            self.raft.on_request(now, id, &request, &mut self.outputs);
+            match voter_changes::check(now, &self.raft, self.timeline.applied(), &request.body) {
+                Ok(()) => self.raft.on_request(now, id, &request, &mut self.outputs),
+                Err(error) => self.inbound.refuse_voter_change(id, &error),
+            }
         }
     }
 

@@ -8,11 +8,12 @@ use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
 use io_api::{CloseReason, Effects, IoResult, SocketId};
-use network::{PeerError, PeerEvent, PeerResponse, PeerSettings, Peers};
+use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
 use raft::{LeaderInfo, Peer, Raft, Rejection, Reply, RequestId};
 use shard_messages::Message;
 
 use super::wire;
+use crate::clock::{self, Verdict};
 use crate::params::controller_listener;
 use crate::request::{ControllerRequest, Purpose, Traffic};
 
@@ -26,6 +27,7 @@ pub(crate) enum PeerUpdate {
         from: Peer,
         id: RequestId,
         reply: Option<Reply>,
+        clock: Verdict,
     },
     /// A request to the active controller has completed.
     Controller {
@@ -51,7 +53,8 @@ impl Connection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InFlight {
-    Raft(RequestId),
+    /// With the time at which it was sent.
+    Raft(RequestId, Instant),
     Controller(Purpose),
 }
 
@@ -81,14 +84,14 @@ impl ControllerPeers {
         raft: &Raft,
         to: Peer,
         id: RequestId,
-        request: &raft::Request,
+        request: PeerRequest,
         effects: &mut Effects<Message>,
     ) {
         let connection = Connection { traffic: Traffic::Raft, to };
         self.update_address(raft, connection, effects);
         // Raft has its own backoff, so skip that of the connection.
         self.peers.probe(now, connection, effects);
-        let request = (InFlight::Raft(id), wire::encode_request(request));
+        let request = (InFlight::Raft(id, now), request);
         self.peers.send(now, connection, request, raft.timing().request_timeout, effects);
     }
 
@@ -131,10 +134,10 @@ impl ControllerPeers {
                     if peer.is_address_probe() {
                         self.peers.forget(peer, effects);
                     }
-                    return Some(self.complete(peer.to, token, Ok(response)));
+                    return Some(self.complete(now, peer.to, token, Ok(response)));
                 }
                 PeerEvent::Failed { peer, token, error } => {
-                    return Some(self.complete(peer.to, token, Err(error)));
+                    return Some(self.complete(now, peer.to, token, Err(error)));
                 }
                 PeerEvent::Lost(peer) if peer.is_address_probe() => {}
                 // Reconnecting shows whether the process has exited.
@@ -196,16 +199,17 @@ impl ControllerPeers {
 
     fn complete(
         &self,
+        now: Instant,
         from: Peer,
         request: InFlight,
         response: Result<PeerResponse, PeerError>,
     ) -> PeerUpdate {
-        let id = match request {
-            InFlight::Raft(id) => id,
+        let (id, sent_at) = match request {
+            InFlight::Raft(id, sent_at) => (id, sent_at),
             InFlight::Controller(purpose) => return PeerUpdate::Controller { purpose, response },
         };
-        let reply = match response {
-            Ok(response) => wire::decode_response(&response, &self.listener)
+        let reply = match &response {
+            Ok(response) => wire::decode_response(response, &self.listener)
                 .inspect_err(|error| tracing::warn!(?from, error, "invalid raft response"))
                 .ok(),
             Err(PeerError::Unsupported | PeerError::NotCarried) => Some(Reply {
@@ -214,7 +218,9 @@ impl ControllerPeers {
             }),
             Err(_) => None,
         };
-        PeerUpdate::Raft { from, id, reply }
+        let verdict = response.ok().and_then(|it| wire::decode_clock(&it, reply.as_ref()?));
+        let clock = verdict.map_or(Verdict::Pending, |it| clock::received(it, sent_at, now));
+        PeerUpdate::Raft { from, id, reply, clock }
     }
 
     fn update_address(

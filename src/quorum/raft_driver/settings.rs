@@ -38,6 +38,7 @@ pub(super) fn log_config(config: &BrokerConfig, tuning: Tuning) -> LogConfig {
         retention_ms: None,
         retention_bytes: None,
         delete_by_retention: false,
+        is_durable: true,
         tuning,
         ..defaults
     }

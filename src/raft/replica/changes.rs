@@ -71,11 +71,12 @@ impl Raft {
         if !self.peers.is_ready(peer, now.mono) {
             return self.reply(id, Err(Rejection::RequestTimedOut));
         }
+        let request = RequestBody::ApiVersions { voter: voter.id };
         let voter = Voter { key: voter, endpoints: endpoints.to_vec(), kraft_versions: (0, 0) };
         let until = now.mono + self.timing.request_timeout;
         let stage = Stage::AwaitingApiVersions { voter, ack_when_committed };
         self.set_change(Some(VoterChange { request: Some(id), stage, until }));
-        self.send(now, peer, RequestBody::ApiVersions);
+        self.send(now, peer, request);
     }
 
     /// Continues AddRaftVoter with the new voter's supported versions.

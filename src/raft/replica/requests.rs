@@ -61,7 +61,7 @@ impl Raft {
             RequestBody::UpdateVoter { epoch, voter } => {
                 self.on_update_voter(now, id, *epoch, voter);
             }
-            RequestBody::ApiVersions => {
+            RequestBody::ApiVersions { .. } => {
                 let kraft_versions = Some(self.own.kraft_versions);
                 self.reply(id, Ok(ReplyBody::ApiVersions { kraft_versions }));
             }

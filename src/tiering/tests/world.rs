@@ -253,6 +253,10 @@ impl Fake {
 }
 
 impl TieringHost for Fake {
+    fn expiry_ms(&self) -> i64 {
+        self.now().wall_ms
+    }
+
     fn now(&self) -> Now {
         let wall_ms = self.cluster.borrow().now_ms;
         Now { mono: Instant::ZERO + base::millis(wall_ms), wall_ms }

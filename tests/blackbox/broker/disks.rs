@@ -67,8 +67,12 @@ impl Broker {
         }
     }
 
-    /// Kills the node and simulates a power loss on its faultfs.
+    /// Kills the node and simulates a power loss on its loop disk or faultfs.
     pub fn lose_power(&mut self, unsynced: Unsynced) {
+        if let Some(disk) = &self.loop_disk {
+            self.node.process = None;
+            return disk.lose_power(unsynced);
+        }
         if let Some(mut process) = self.node.process.take() {
             // A process that waits for the disk exits only when the disk responds.
             process.begin_kill();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::Random;
 use blackbox::wire::Batch;
-use blackbox::{Broker, Target, WAIT_TIMEOUT, target};
+use blackbox::{Broker, Target, WAIT_TIMEOUT, has_loop_disks, target};
 use client::Client;
 use client::requests::{self, LATEST};
 use faultfs::Unsynced;
@@ -257,7 +257,7 @@ fn with_flushes(all_flushed: bool) -> Vec<(&'static str, &'static str)> {
     settings
 }
 
-/// Repeated power loss under load, on faultfs.
+/// Repeated power loss under load, on faultfs. `procedures` also runs it on loop disks.
 #[test]
 fn power() {
     for all_flushed in [false, true] {
@@ -271,6 +271,8 @@ const DISK_BYTES: u64 = 4 << 30;
 /// A broker on a full disk may stop writing before the scheduled freeze.
 const FULL_DISK_TIMEOUT: Duration = Duration::from_millis(500);
 const FREE_BYTES_MAX: u64 = 500_000;
+/// A loop disk cannot count its mutations.
+const MUTATIONS_PER_BATCH: u64 = 8;
 const STARTUP_MUTATIONS_MAX: u64 = 300;
 /// Startup may finish before the scheduled freeze.
 const STARTUP_FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -331,7 +333,7 @@ fn power_with_journals() {
     assert!(replays > losses / 4, "the journals were hardly needed: {restored:?}");
 }
 
-/// A node on faultfs, and its load.
+/// A node on faultfs or a loop disk, and its load.
 struct PowerLosses {
     broker: Broker,
     load: Load,
@@ -340,7 +342,10 @@ struct PowerLosses {
 
 impl PowerLosses {
     fn start(settings: &[(&str, &str)], seed: u64, all_flushed: bool) -> PowerLosses {
-        let broker = Broker::on_faultfs(settings, FAULTFS, DISK_BYTES);
+        let broker = match has_loop_disks() {
+            true => Broker::start(settings),
+            false => Broker::on_faultfs(settings, FAULTFS, DISK_BYTES),
+        };
         let load = Load::new(broker.port(), seed, all_flushed);
         PowerLosses { broker, load, random: Random::new(seed) }
     }
@@ -352,7 +357,11 @@ impl PowerLosses {
         let unsynced = random_unsynced(random);
         let is_full = random.below(5) == 0;
         let space = random.below(FREE_BYTES_MAX);
-        load.run_until(|_: &LoadState| {
+        load.run_until(|shared: &LoadState| {
+            if has_loop_disks() {
+                await_acknowledged(shared, mutations / MUTATIONS_PER_BATCH);
+                return broker.lose_power(unsynced);
+            }
             let disk = broker.faultfs();
             if is_full {
                 disk.set_free(space);
@@ -372,8 +381,12 @@ impl PowerLosses {
         let mut flushed_offsets = recovery_points(&broker.on_disk("data"));
         if random.below(3) == 0 {
             broker.launch();
-            broker.faultfs().freeze_after(1 + random.below(STARTUP_MUTATIONS_MAX));
-            broker.faultfs().wait_until_frozen(STARTUP_FREEZE_TIMEOUT);
+            if has_loop_disks() {
+                std::thread::sleep(Duration::from_millis(random.below(400)));
+            } else {
+                broker.faultfs().freeze_after(1 + random.below(STARTUP_MUTATIONS_MAX));
+                broker.faultfs().wait_until_frozen(STARTUP_FREEZE_TIMEOUT);
+            }
             broker.lose_power(random_unsynced(random));
             flushed_offsets = recovery_points(&broker.on_disk("data"));
         }

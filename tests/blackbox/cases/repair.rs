@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use blackbox::{Broker, Running, await_that, corelane};
+use blackbox::{Broker, Running, await_that, corelane, segments};
 
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
@@ -89,6 +89,10 @@ fn deleted_topic_is_restored_from_its_delete_directory() {
     client.produce("orders", 0, &["a", "b"]);
     client.delete_topic("orders");
     await_that("the log is renamed", || delete_directory(&broker).is_some());
+    // The page's `sync` comes first here, because a loop disk loses power with the stop.
+    for segment in segments(&delete_directory(&broker).unwrap()) {
+        fs::File::open(segment).unwrap().sync_all().unwrap();
+    }
     broker.stop();
     let saved = broker.path("saved");
     fs::rename(delete_directory(&broker).expect("a shutdown keeps it"), &saved).unwrap();

@@ -72,6 +72,34 @@ fn nodes_that_ask_at_once_stop_one_at_a_time() {
 }
 
 #[test]
+fn changes_need_real_voters_and_respect_a_permitted_stop() {
+    let mut cluster = Cluster::start(3, 2, &SETTINGS[1..]);
+    let (client, broker) = (cluster.client(), cluster.node(1).address());
+    client.create_assigned_topic("orders", &[&[1, 2]], &[]);
+    let run = |line: &str| start(&format!("{line} -b {broker}")).finish();
+    let quorum = |line: &str| run(&format!("cluster quorum {line} --yes"));
+    await_that("the quorum is dynamic", || quorum("make-dynamic").status.success());
+    let leader = client.describe_quorum().leader_id;
+    let follower = if leader == 101 { 102 } else { 101 };
+    let endpoint = format!("127.0.0.1:{}", cluster.node(follower).controller_port());
+    let add = |id: i32, endpoint: &str| {
+        let line = format!("add-voter {id} --endpoint {endpoint}");
+        let dry_run = format!("{line} --dry-run");
+        await_that("it observes", || quorum(&dry_run).status.success());
+        quorum(&line)
+    };
+    quorum(&format!("remove-voter {follower}")).ok();
+    add(1, &endpoint).fails().says("Node 1 cannot vote");
+    add(follower, &broker).fails().says("must be a controller listener of that node");
+    add(follower, &endpoint).ok();
+
+    safe_stop(&format!("{leader} -b {broker}"), 0);
+    quorum(&format!("remove-voter {follower}")).fails().says("the quorum would have no majority");
+    safe_stop(&format!("2 -b {broker}"), 0);
+    run("topic alter orders --set min.insync.replicas=2").fails().says("Node 2 has a permission");
+}
+
+#[test]
 fn the_second_probe_and_the_next_stop_wait_for_the_isr() {
     let settings = [SETTINGS, &[("broker.session.timeout.ms", "60000")]].concat();
     let mut cluster = Cluster::prepare(1, 3, &settings);

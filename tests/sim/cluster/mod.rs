@@ -9,6 +9,7 @@ mod actors;
 mod balance;
 mod burst;
 mod checkers;
+mod damage;
 mod expected_state;
 mod groups;
 mod incidents;
@@ -26,6 +27,7 @@ mod worker;
 
 use base::Random;
 
+pub use self::damage::Damage;
 pub use self::plan::Focus;
 use self::plan::Plan;
 use self::stages::ClusterRun;
@@ -43,6 +45,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Balance => balance::run(options),
         Focus::Restarts => restarts::run(options),
+        Focus::Damage => damage::run(options),
         Focus::Groups => groups::run(plan, options),
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
@@ -59,6 +62,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
+        Focus::Damage => damage::describe(seed),
         Focus::Restarts => format!("{:?}", Plan::for_restarts(&Random::new(seed))),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }

@@ -1,6 +1,7 @@
 //! Draws a cluster's nodes, topics, settings and fault rates from a seed.
 
 mod balance;
+mod damage;
 mod groups;
 mod restarts;
 mod storage;
@@ -54,6 +55,9 @@ pub enum Focus {
     /// All nodes ask for a safe stop at once, also with its own seeds.
     #[value(skip)]
     Restarts,
+    /// One broker has a bad disk, clock or kernel, also with its own seeds.
+    #[value(skip)]
+    Damage,
 }
 
 impl Focus {

@@ -1,7 +1,7 @@
-//! Safe stops on simulated clusters.
+//! Safe stops, and restarts with damage, on simulated clusters.
 
 use protocol::MetadataRequest;
-use sim::cluster::{Focus, run_with};
+use sim::cluster::{Damage, Focus, run_with};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 use sim::scripted::Cluster;
@@ -28,6 +28,28 @@ fn checks_that_reserve_no_turn_cause_an_outage() {
     let found = (0..SEEDS).find_map(|seed| run_with(Focus::Restarts, options(seed)).outcome.err());
     let violation = found.expect("the planted fault is found");
     assert!(violation.0.starts_with("permitted stops leave"), "{violation}");
+}
+
+/// Two seeds of each kind. `cargo xtask sim --damage` runs more.
+#[test]
+fn one_damaged_replica_destroys_no_record() {
+    for seed in 0..12 {
+        match run_with(Focus::Damage, Options { seed, ..Options::default() }).outcome {
+            Ok(counts) => assert!(counts.read > 0, "{counts}"),
+            Err(violation) => {
+                panic!("{violation}\nreplay it with: cargo xtask sim --damage --seed {seed}")
+            }
+        }
+    }
+}
+
+#[test]
+fn an_election_without_evidence_loses_records() {
+    let planted = Some(PlantedFault::ElectsWithoutEvidence);
+    let run = |seed| run_with(Focus::Damage, Options { seed, planted, ..Options::default() });
+    let mut seeds = (0..600).filter(|seed| Damage::of(*seed) == Damage::ReplacedDisk);
+    let violation = seeds.find_map(|it| run(it).outcome.err()).expect("the planted fault is found");
+    assert!(violation.0.starts_with("lost record"), "{violation}");
 }
 
 #[test]

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::{Duration, Now, Offset, Random, ShardId, Token, TopicId};
 use bytes::{Buf, Bytes};
-use io_api::{Effect, Effects, Event, FileEffect, FileRef, Machine, Part, SocketEffect, SocketId};
+use io_api::{
+    Effect, Effects, Event, FileEffect, FileRef, Machine, Part, ReadRetries, SocketEffect, SocketId,
+};
 use protocol::create_topics_response::CreatableTopicResult;
 use protocol::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -106,6 +108,7 @@ struct Store {
     random: Random,
     topics: BTreeMap<String, ToyTopic>,
     file: FileRef,
+    reads: ReadRetries,
     stage: Stage,
     length: u64,
     waiting: VecDeque<(ShardId, SocketId, Bytes)>,
@@ -132,6 +135,7 @@ impl Store {
             random,
             topics: BTreeMap::new(),
             file: FileRef::new("/data/journal"),
+            reads: ReadRetries::default(),
             stage: Stage::Reading,
             length: 0,
             waiting: VecDeque::new(),
@@ -375,9 +379,14 @@ impl Machine for Store {
             Event::Started => {
                 let file = self.file.clone();
                 let token = Token::NONE;
-                effects.file(FileEffect::Read { token, file, position: 0, length: 1 << 30 });
+                let read = FileEffect::Read { token, file, position: 0, length: 1 << 30 };
+                self.reads.observe(&read);
+                effects.file(read);
             }
-            Event::File { outcome, .. } => self.file_event(outcome, effects),
+            Event::File { token, mut outcome } => match self.reads.follow_up(token, &mut outcome) {
+                Some(read) => effects.file(read),
+                None => self.file_event(outcome, effects),
+            },
             Event::Mesh { from, message: Message::Request { socket, frame } } => {
                 self.waiting.push_back((from, socket, frame));
             }

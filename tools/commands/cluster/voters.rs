@@ -112,6 +112,9 @@ impl Add {
         });
         let result = result.map_err(|error| match has_code(&error, ErrorCode::REQUEST_TIMED_OUT) {
             true => error.hint("the leader must reach a controller at that endpoint"),
+            false if has_code(&error, ErrorCode::INVALID_REQUEST) => {
+                error.hint("the endpoint must be a controller listener of that node")
+            }
             false => explain(error),
         });
         Ok(plan::applied(table, "added", &[result]))

@@ -201,6 +201,7 @@ impl Copier {
             Err(cause) => Err(CopyError::Disk(cause.to_string())),
         };
         if matches!(result, Err(CopyError::Corrupt(_))) {
+            logs.suspect(pair.source, logs[pair.future].end_offset());
             self.cursor(pair.source).not_before = Some(now.mono + CORRUPTION_BACKOFF);
         }
         result

@@ -588,7 +588,10 @@ impl FutureReplicas {
         let (pair, partition) = (LogPair { source, future }, logs[future].partition());
         let Move { stage, target, .. } = *self.state(source);
         match event {
-            LogEvent::Opened { .. } => logs[future].on_opened(),
+            LogEvent::Opened { .. } => {
+                logs[future].on_opened();
+                logs[future].forget_lost_end();
+            }
             LogEvent::Written { .. } | LogEvent::Synced { .. } => {
                 self.copier.on_written(logs, pair);
                 pair.copy_high_watermark(logs);

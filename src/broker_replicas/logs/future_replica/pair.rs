@@ -39,7 +39,11 @@ impl LogPair {
         compacted_end: Option<Offset>,
     ) -> Option<Reusable> {
         let source = &logs[self.source];
-        if !source.is_open() || source.is_truncating() || !logs[self.future].is_open() {
+        if !source.is_open()
+            || source.is_truncating()
+            || source.awaits_repair()
+            || !logs[self.future].is_open()
+        {
             return None;
         }
         // Compaction would replace the segments under the copy position.

@@ -122,6 +122,12 @@ fn a_move_continues_after_a_truncation_that_waits_for_its_checkpoint() {
     test.settle();
     assert!(test.manager.take_events().contains(&ReplicaEvent::CheckpointNeeded));
     assert_eq!(test.manager.logs()[token].end_offset(), Offset(2));
+    // The high watermark is lowered by a second checkpoint, once the records are set aside.
+    assert!(test.manager.positions().iter().any(|it| it.high_watermark == Offset(2)));
+    test.manager.on_checkpointed(&mut test.shard.cx());
+    test.settle();
+    assert!(test.manager.take_events().contains(&ReplicaEvent::CheckpointNeeded));
+    assert!(test.manager.logs()[token].is_truncating());
     assert!(test.manager.positions().iter().all(|it| it.high_watermark == Offset(0)));
     test.manager.on_checkpointed(&mut test.shard.cx());
     test.settle();

@@ -9,7 +9,11 @@ impl Scheduler {
     /// By log directory.
     pub(crate) fn report(&self, setup: &Setup) -> Vec<DiskWork> {
         let work = |(index, it): (u16, &Directory)| {
-            let of_node = setup.is_primary().then(|| DiskWork {
+            let path = &setup.log_directories[usize::from(index)].path;
+            let usage = setup.is_primary().then(|| setup.budgets.set_aside.usage(path));
+            let of_node = usage.map(|(set_aside_files, set_aside_bytes)| DiskWork {
+                set_aside_files,
+                set_aside_bytes,
                 write_bytes_per_second: it.write_rate,
                 dirty_limit_bytes: setup.budgets.logs.dirty_cap_bytes(),
                 write_backs: it.sample.write_backs.0,

@@ -90,6 +90,14 @@ impl CoordinatorLogs<'_> {
         LoadRead::Pending
     }
 
+    /// Has the records at `offset` checked, because a coordinator cannot load them.
+    pub fn suspect(&mut self, key: PartitionKey, offset: Offset) {
+        let logs = self.0.storage.logs_mut();
+        if let Some(token) = logs.find(key) {
+            logs.suspect(token, offset);
+        }
+    }
+
     /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.
     pub fn append(
         &mut self,

@@ -7,6 +7,7 @@ use shard_messages::PartitionKey;
 
 use super::ReplicaManager;
 use crate::context::Context;
+use crate::logs::{InvalidBatches, ReplicaEvent};
 use crate::replicas::{FollowerLogs, StreamedLogs, follower};
 
 impl FollowerLogs for ReplicaManager {
@@ -120,7 +121,8 @@ impl ReplicaManager {
     ) -> Result<Option<Offset>, String> {
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
         let action = self.followers.apply(cx, logs, partition, token, data);
-        let (action, end) = (action.map_err(|it| it.to_string())?, logs[token].end_offset());
+        let end = logs[token].end_offset();
+        let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
         let end = action.is_none().then_some(end);
         match action {
             None => self.wake_fetches(token),
@@ -161,6 +163,12 @@ impl ReplicaManager {
             self.truncate_follower(cx, token, action);
             self.apply_log_updates(cx);
         }
+    }
+
+    #[cold]
+    fn on_copy_rejected(&mut self, token: Token, error: &InvalidBatches) -> String {
+        self.storage.report(ReplicaEvent::CopyRejected(self.logs()[token].key()));
+        error.to_string()
     }
 
     #[cold]

@@ -122,7 +122,9 @@ impl Reader {
                 // A change of the log's start or the end of a lookup wakes the share partition.
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return,
                 Err(ReadError::Corrupt) => self.error = Some(ErrorCode::CORRUPT_MESSAGE),
-                Err(ReadError::NotOpen) => self.error = Some(ErrorCode::KAFKA_STORAGE_ERROR),
+                Err(ReadError::NotOpen | ReadError::AwaitsRepair) => {
+                    self.error = Some(ErrorCode::KAFKA_STORAGE_ERROR)
+                }
             }
         }
     }

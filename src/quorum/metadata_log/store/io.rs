@@ -1,7 +1,9 @@
 //! The store's file operations in flight, and the events that it has not reported yet.
 
 use base::{Slab, Token};
-use io_api::{Effects, FileEffect, FileRef, IoResult};
+use io_api::{
+    Effects, ExpectedRead, FileEffect, FileOutcome, FileRef, IoResult, ListedSizes, ReadRetries,
+};
 use shard_messages::Message;
 
 use super::{SnapshotStep, Step, StoreEvent};
@@ -11,17 +13,37 @@ const STEPS_MAX: usize = 1 << 16;
 
 #[derive(Debug)]
 pub(super) struct Io {
-    steps: Slab<Step>,
+    steps: Slab<(Step, Option<ExpectedRead>)>,
+    reads: ReadRetries,
+    /// The files at startup.
+    sizes: ListedSizes,
     events: Vec<StoreEvent>,
 }
 
 impl Io {
     pub(super) fn new() -> Self {
-        Self { steps: Slab::new(STEPS_MAX), events: Vec::new() }
+        Self {
+            steps: Slab::new(STEPS_MAX),
+            reads: ReadRetries::default(),
+            sizes: ListedSizes::default(),
+            events: Vec::new(),
+        }
+    }
+
+    pub(super) fn set_sizes(&mut self, sizes: ListedSizes) {
+        self.sizes = sizes;
     }
 
     pub(super) fn submit(&mut self, effect: FileEffect<Step>, effects: &mut Effects<Message>) {
-        effects.file(effect.map(|step| self.steps.must_insert(step, "few operations overlap")));
+        // The log checks its own reads, and a truncation may shorten those of its records.
+        let expected = match &effect {
+            FileEffect::Read { token: Step::Log(_) | Step::ReadRange(..), .. } => None,
+            effect => self.sizes.observe(effect),
+        };
+        let effect =
+            effect.map(|it| self.steps.must_insert((it, expected), "few operations overlap"));
+        self.reads.observe(&effect);
+        effects.file(effect);
     }
 
     pub(super) fn submit_all(
@@ -53,8 +75,19 @@ impl Io {
         self.submit(FileEffect::Remove { token, path, files: vec![file] }, effects);
     }
 
-    pub(super) fn complete(&mut self, token: Token) -> Step {
-        self.steps.remove(token).expect("every effect has one outcome")
+    /// `None` if the outcome is that of a short read, and another one will replace it.
+    pub(super) fn complete(
+        &mut self,
+        token: Token,
+        mut outcome: FileOutcome,
+        effects: &mut Effects<Message>,
+    ) -> Option<(Step, FileOutcome)> {
+        if let Some(read) = self.reads.follow_up(token, &mut outcome) {
+            effects.file(read);
+            return None;
+        }
+        let (step, expected) = self.steps.remove(token).expect("every effect has one outcome");
+        Some((step, ExpectedRead::check(expected, outcome)))
     }
 
     /// Treats an error as fatal.

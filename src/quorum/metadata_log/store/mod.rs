@@ -21,7 +21,9 @@ use commitlog::{
     AppendBatch, AppendError, AtomicFile, Checkpoints, Log, LogConfig, LogEvent, LogParams,
     LogState, LogStep, ReadRequest,
 };
-use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, Tunable, Tuning};
+use io_api::{
+    Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, ListedSizes, Tunable, Tuning,
+};
 use metadata::Image;
 use raft::snapshot::{Snapshot, SnapshotId};
 use records::Batch;
@@ -658,7 +660,7 @@ impl Store {
         outcome: FileOutcome,
         effects: &mut Effects<Message>,
     ) {
-        let step = self.io.complete(token);
+        let Some((step, outcome)) = self.io.complete(token, outcome, effects) else { return };
         let result = self.on_step(now, step, outcome, effects);
         self.io.check(result);
     }
@@ -682,6 +684,7 @@ impl Store {
                     Err(error) if error.kind == IoErrorKind::NotFound => Vec::new(),
                     listed => listed?,
                 };
+                io.set_sizes(ListedSizes::new(&self.directory, &entries));
                 let files = entries.into_iter().filter(|entry| !entry.is_directory);
                 io.emit(StoreEvent::Listed(files.map(|file| (file.name, file.length)).collect()));
             }

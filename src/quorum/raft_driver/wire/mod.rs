@@ -43,10 +43,11 @@ use std::sync::Arc;
 use base::NodeId;
 use controller::ApiError;
 use network::{PeerRequest, PeerResponse};
+use protocol::clocks::{ClockReport, ClockVerdict};
 use protocol::{
-    AddRaftVoterRequest, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest,
+    AddRaftVoterRequest, AddRaftVoterResponse, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest,
     EndQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, RemoveRaftVoterRequest,
-    Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
+    RemoveRaftVoterResponse, Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
 };
 use raft::{LeaderInfo, Rejection, Reply, VoterEndpoint};
 
@@ -60,17 +61,25 @@ pub(crate) type Decoded = Result<raft::Request, ErrorCode>;
 pub(crate) struct Codec {
     /// Fails if the frame is malformed.
     pub(crate) decode_request: fn(&RequestFrame) -> Result<Decoded, String>,
-    /// Takes the request, the listener for the leader's endpoint, and the reply with its payload.
-    pub(crate) encode_response: fn(&RequestFrame, &str, &Result<Reply, ErrorCode>) -> ResponseFrame,
+    pub(crate) encode_response: EncodeResponse,
 }
+
+/// Takes the request, the listener for the leader's endpoint, the reply with its payload, and the
+/// verdict on the sender's clock.
+type EncodeResponse =
+    fn(&RequestFrame, &str, &Result<Reply, ErrorCode>, Option<ClockVerdict>) -> ResponseFrame;
 
 /// `$first` is the first version whose response has the leader's endpoint.
 macro_rules! codec {
     ($decode:path, $encode:path, $first:literal) => {
         Codec {
             decode_request: |frame| Ok($decode(&decode(frame)?, frame.version)),
-            encode_response: |frame, listener, reply| {
-                $encode((frame.version >= $first).then_some(listener), reply).encode(frame)
+            encode_response: |frame, listener, reply, clock| {
+                let mut response = $encode((frame.version >= $first).then_some(listener), reply);
+                if let Some(verdict) = clock {
+                    verdict.write(&mut response.0.unknown_tags);
+                }
+                response.encode(frame)
             },
         }
     };
@@ -94,8 +103,8 @@ impl<R: Request> Response<R> {
     }
 }
 
-/// Converts an outbound request.
-pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
+/// Converts an outbound request. A Fetch carries `clock`.
+pub(crate) fn encode_request(request: &raft::Request, clock: ClockReport) -> PeerRequest {
     use raft::RequestBody::{
         AddVoter, ApiVersions, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, RemoveVoter,
         UpdateVoter, Vote,
@@ -109,7 +118,11 @@ pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
         EndQuorumEpoch { epoch, leader, endpoints, successors } => {
             PeerRequest::new(election::end(cluster_id, *epoch, *leader, endpoints, successors))
         }
-        Fetch(fetch) => PeerRequest::new(log::fetch(cluster_id, fetch)),
+        Fetch(fetch) => {
+            let mut request = log::fetch(cluster_id, fetch);
+            clock.write(&mut request.unknown_tags);
+            PeerRequest::new(request)
+        }
         FetchSnapshot { epoch, replica, id, position, bytes_max } => {
             let part = (*id, *position, *bytes_max);
             PeerRequest::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
@@ -126,7 +139,7 @@ pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
         }
         RemoveVoter { voter } => PeerRequest::new(voters::remove(cluster_id, *voter)),
         UpdateVoter { epoch, voter } => PeerRequest::new(voters::update(cluster_id, *epoch, voter)),
-        ApiVersions => PeerRequest::new(voters::api_versions()),
+        ApiVersions { voter } => PeerRequest::new(voters::api_versions(cluster_id, *voter)),
     }
 }
 
@@ -163,6 +176,12 @@ pub(crate) fn decode_response(
     }
 }
 
+/// The verdict on the clocks, if this is a successful Fetch, which only the leader can serve.
+pub(crate) fn decode_clock(response: &PeerResponse, reply: &Reply) -> Option<ClockVerdict> {
+    let Ok(raft::ReplyBody::Fetch { .. }) = reply.body else { return None };
+    Some(ClockVerdict::read(&response.decode::<FetchRequest>().ok()?.unknown_tags))
+}
+
 fn convert<R: Request>(
     response: &PeerResponse,
     reply: impl FnOnce(R::Response) -> Reply,
@@ -195,6 +214,17 @@ pub(crate) fn upgrade_error(level: i16, rejection: Rejection) -> ApiError {
     }
     let message = format!("kraft.version {level} needs support from every voter.");
     ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message)
+}
+
+/// The response to an AddRaftVoter or a RemoveRaftVoter that the controller has refused.
+pub(super) fn refuse_voter_change(frame: &RequestFrame, error: &ApiError) -> ResponseFrame {
+    let (error_code, error_message) = (error.code, error.message.as_deref().map(Into::into));
+    if frame.api_key == Some(ApiKey::AddRaftVoter) {
+        let response = AddRaftVoterResponse { error_code, error_message, ..Default::default() };
+        return encode::<AddRaftVoterRequest>(frame, &response);
+    }
+    let response = RemoveRaftVoterResponse { error_code, error_message, ..Default::default() };
+    encode::<RemoveRaftVoterRequest>(frame, &response)
 }
 
 fn code_of(rejection: Rejection) -> ErrorCode {

@@ -103,7 +103,7 @@ fn frame_of(body: &RequestBody, version: Option<i16>) -> RequestFrame {
         RequestBody::UpdateVoter { epoch, voter } => {
             frame(version, &voters::update(cluster, *epoch, voter))
         }
-        RequestBody::ApiVersions => frame(version, &voters::api_versions()),
+        RequestBody::ApiVersions { voter } => frame(version, &voters::api_versions(None, *voter)),
     }
 }
 
@@ -123,7 +123,8 @@ fn decode_request(frame: &RequestFrame) -> Result<Decoded, String> {
 
 /// Encodes a reply and decodes it again.
 fn round_trip(frame: &RequestFrame, reply: &Result<Reply, ErrorCode>) -> Reply {
-    let bytes = (codec(frame).encode_response)(frame, LISTENER, reply).expect("encodable message");
+    let bytes =
+        (codec(frame).encode_response)(frame, LISTENER, reply, None).expect("encodable message");
     let (key, version) = (frame.api_key.expect("known API"), frame.version);
     let mut body = Reader::new(bytes.slice(4..));
     let header = ResponseHeader::decode(&mut body, key.response_header_version(version));
@@ -234,7 +235,8 @@ fn every_version_gets_a_response_while_the_leader_is_known() {
 #[test]
 fn kafka_3_9_can_receive_every_request_but_a_pre_vote() {
     let encode = |body| {
-        let request = encode_request(&raft::Request { cluster_id: None, body });
+        let clock = ClockReport { wall_ms: 1, is_confirmed: true };
+        let request = encode_request(&raft::Request { cluster_id: None, body }, clock);
         let encoded = request.encode(&crate::testing::kafka_3_9_controller(), 1, "node-1".into());
         encoded.map(|(version, _)| version)
     };

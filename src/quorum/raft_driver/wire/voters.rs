@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use base::{LeaderEpoch, NodeId};
 use protocol::{
-    AddRaftVoterRequest, AddRaftVoterResponse, ApiVersionsRequest, ApiVersionsResponse, ErrorCode,
-    RemoveRaftVoterRequest, RemoveRaftVoterResponse, SOFTWARE_NAME, Str, UpdateRaftVoterRequest,
-    UpdateRaftVoterResponse, add_raft_voter_request, static_str, update_raft_voter_request,
-    update_raft_voter_response,
+    AddRaftVoterRequest, AddRaftVoterResponse, ApiKey, ApiVersionsRequest, ApiVersionsResponse,
+    ErrorCode, RemoveRaftVoterRequest, RemoveRaftVoterResponse, SOFTWARE_NAME, Str,
+    UpdateRaftVoterRequest, UpdateRaftVoterResponse, add_raft_voter_request, static_str,
+    update_raft_voter_request, update_raft_voter_response,
 };
 use raft::{LeaderInfo, ReplicaKey, Reply, ReplyBody, RequestBody, Voter, VoterEndpoint};
 
@@ -161,8 +161,11 @@ pub(super) fn update_reply(response: &UpdateRaftVoterResponse, listener: &Arc<st
     status.into_reply(listener, || Ok(ReplyBody::VotersChanged))
 }
 
-pub(super) fn api_versions() -> ApiVersionsRequest {
+/// Another node at the voter's endpoint responds with an error and no features (KIP-1242).
+pub(super) fn api_versions(cluster_id: Option<&str>, voter: NodeId) -> ApiVersionsRequest {
     ApiVersionsRequest {
+        cluster_id: cluster_id.map(Into::into),
+        node_id: voter.0,
         client_software_name: static_str(SOFTWARE_NAME),
         client_software_version: static_str(env!("CARGO_PKG_VERSION")),
         ..ApiVersionsRequest::default()
@@ -172,6 +175,9 @@ pub(super) fn api_versions() -> ApiVersionsRequest {
 pub(super) fn api_versions_reply(response: &ApiVersionsResponse) -> Reply {
     let mut features = response.supported_features.iter();
     let feature = features.find(|feature| &*feature.name == KRAFT_VERSION);
-    let kraft_versions = feature.map(|feature| (feature.min_version, feature.max_version));
+    // The endpoint may be a listener of the node's broker.
+    let takes_votes = response.api_keys.iter().any(|it| it.api_key == ApiKey::Vote.code());
+    let kraft_versions =
+        feature.filter(|_| takes_votes).map(|feature| (feature.min_version, feature.max_version));
     Reply { body: Ok(ReplyBody::ApiVersions { kraft_versions }), ..reply_of(response.error_code) }
 }

@@ -1,6 +1,7 @@
 //! Clusters of Corelane and Apache Kafka nodes under the load of Java clients.
 
 mod campaign;
+mod perf_load;
 pub(crate) mod versions_campaign;
 
 use blackbox::{Layout, MixedCluster, Program, Target, await_that, target};

@@ -7,14 +7,16 @@ use blackbox::{Broker, Layout, MixedCluster, Program, Quorum};
 use protocol::update_features_request::FeatureUpdateKey;
 use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, UpdateFeaturesRequest};
 
-use super::corelane;
+use super::perf_load::PerfLoad;
+use super::{corelane, kafka};
 use crate::campaign::log_progress;
 
 const KAFKA_3_9: Program = Program::Kafka("3.9.2");
 const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 const FIRST_RELEASE: &str = "ced499e";
 /// It replicates only with plain Fetch requests.
-pub(crate) const PREVIOUS_RELEASE: &str = "80138bd9";
+pub(crate) const SECOND_RELEASE: &str = "80138bd9";
+const PREVIOUS_RELEASE: &str = "37d40752";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
@@ -53,13 +55,43 @@ fn from_first_release() {
 
 #[test]
 #[ignore = "a campaign"]
-fn from_previous_release() {
-    let released = released(PREVIOUS_RELEASE);
+fn from_second_release() {
+    let released = released(SECOND_RELEASE);
     roll_and_return(MixedCluster::start(&Layout::default(), |_| released.clone()), &released);
 }
 
-/// The old release has written no snapshot yet. On the way back it loads those of this build.
+#[test]
+#[ignore = "a campaign"]
+fn from_previous_release() {
+    roll_under_perf_test(&released(PREVIOUS_RELEASE));
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_kafka_4_4() {
+    roll_under_perf_test(&kafka());
+}
+
+fn roll_under_perf_test(old: &Program) {
+    let mut cluster = MixedCluster::start(&Layout::default(), |_| old.clone());
+    // Only this build then syncs the coordinators' logs and the transactions.
+    let client = cluster.node(1).client();
+    client.create_replicated_topic("synced", 1, 3, &[("flush.messages", "1")]);
+    client.produce("synced", 0, &["value"]);
+    let load = PerfLoad::start(&mut cluster);
+    roll_both_ways(&mut cluster, old);
+    let records = load.finish(&mut cluster);
+    log_progress(&format!("kafka-producer-perf-test: {records} records, each once and in order"));
+    log_progress(&cluster.finish());
+}
+
 fn roll_and_return(mut cluster: MixedCluster, old: &Program) {
+    roll_both_ways(&mut cluster, old);
+    log_progress(&cluster.finish());
+}
+
+/// The old release has written no snapshot yet. On the way back it loads those of this build.
+fn roll_both_ways(cluster: &mut MixedCluster, old: &Program) {
     for id in cluster.ids() {
         cluster.node(id).edit_properties(|file| format!("{file}{FREQUENT_SNAPSHOTS}"));
     }
@@ -71,7 +103,6 @@ fn roll_and_return(mut cluster: MixedCluster, old: &Program) {
     }
     cluster.roll(old);
     log_progress(&format!("longest pauses on the way back: {}", cluster.request("pauses")));
-    log_progress(&cluster.finish());
 }
 
 fn has_snapshot(node: &Broker) -> bool {

@@ -27,7 +27,7 @@ use crate::operations::decode_response;
 use crate::violation::ensure;
 
 const VERSION: i16 = 1;
-const UNCLEAN_ELECTION: i8 = 1;
+pub(crate) const UNCLEAN_ELECTION: i8 = 1;
 const TRANSACTION_COORDINATOR: i8 = 1;
 const TIMEOUT_MS: i32 = 500;
 /// How long a request can still take effect after its client has given up.
@@ -252,7 +252,7 @@ pub(super) fn create(name: &str, replicas: &[usize], settings: &Settings) -> Cre
     CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() }
 }
 
-fn alter(changes: &[(Resource, &[(&str, String)])]) -> IncrementalAlterConfigsRequest {
+pub(crate) fn alter(changes: &[(Resource, &[(&str, String)])]) -> IncrementalAlterConfigsRequest {
     let config = |(name, value): &(&str, String)| AlterableConfig {
         name: (*name).into(),
         value: Some(value.as_str().into()),
@@ -274,7 +274,7 @@ fn move_to(name: &str, directory: &str) -> AlterReplicaLogDirsRequest {
     AlterReplicaLogDirsRequest { dirs, ..Default::default() }
 }
 
-fn delete_records(name: &str, offset: i64) -> DeleteRecordsRequest {
+pub(crate) fn delete_records(name: &str, offset: i64) -> DeleteRecordsRequest {
     let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
     let topics = vec![DeleteRecordsTopic { name: name.into(), partitions, ..Default::default() }];
     DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() }

@@ -43,9 +43,12 @@ mod workload;
 use base::Random;
 use sim_driver::FaultPlan;
 
+pub(crate) use self::admin::{UNCLEAN_ELECTION, alter, delete_records};
 use self::draw::Generator;
 use self::ledger::Ledger;
+pub(crate) use self::model::wall_ms;
 use self::run::StorageRun;
+pub(crate) use self::script::node_id;
 pub use self::script::{
     Admin, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, TriggeredCrash,
     settings,

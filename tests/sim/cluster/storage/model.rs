@@ -16,7 +16,7 @@ const WALL_START_MS: i64 = 1_767_225_600_000;
 /// How many batches of each producer a log remembers.
 const CACHED_BATCHES: usize = 5;
 
-pub(super) fn wall_ms(now: Instant) -> i64 {
+pub(crate) fn wall_ms(now: Instant) -> i64 {
     WALL_START_MS + (now.as_nanos() / 1_000_000) as i64
 }
 

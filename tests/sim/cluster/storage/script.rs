@@ -184,7 +184,7 @@ pub fn settings(pairs: &[(&'static str, &str)]) -> Settings {
     pairs.iter().map(|&(name, value)| (name, value.to_owned())).collect()
 }
 
-pub(super) fn node_id(node: usize) -> NodeId {
+pub(crate) fn node_id(node: usize) -> NodeId {
     NodeId(node as i32 + 1)
 }
 

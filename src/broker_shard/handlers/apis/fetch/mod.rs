@@ -164,6 +164,10 @@ fn authorize(
     topic: &TopicKey,
 ) -> Result<(), ErrorCode> {
     let Some(access) = access.filter(|_| mode.follower.is_none()) else { return Ok(()) };
+    // That permission already lets a broker read every topic as a follower.
+    if mode.source == FetchSource::Repair && access.allows_cluster(Operation::ClusterAction) {
+        return Ok(());
+    }
     let name = match topic {
         TopicKey::Name(name) => name,
         TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
@@ -184,6 +188,8 @@ fn source_of(exchange: &Exchange<'_>, request: &Fetch, version: i16) -> FetchSou
     let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
     if is_old || follower_of(exchange, request).is_some() {
         FetchSource::Leader
+    } else if request.replica_state.0 == DEBUGGING_CONSUMER {
+        FetchSource::Repair
     } else if let Some(rack) = &request.rack_id
         && exchange.cx.setup.config.selects_replicas_by_rack
     {

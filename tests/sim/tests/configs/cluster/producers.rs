@@ -1,4 +1,4 @@
-//! The expiry of producer state.
+//! Producer state: its expiry, and gaps after a change of leader.
 
 use base::{Offset, ProducerEpoch, ProducerId};
 use protocol::describe_producers_request::TopicRequest;
@@ -14,12 +14,17 @@ const CONFIGS: Configs<'static> =
 /// How far the timestamps of records are from the brokers' clocks.
 const SKEWS_MS: [i64; 3] = [-3_000_000, 0, 3_000_000];
 
-/// Writes a batch of the only producer, and returns it.
-fn write(cluster: &mut Cluster, sequence: i32, skew_ms: i64) -> Batch {
+/// A batch of the only producer.
+fn batch(cluster: &Cluster, sequence: i32, skew_ms: i64) -> Batch {
     let builder = BatchBuilder::new(Offset(0), Compression::None);
     let mut builder = builder.producer(ProducerId(7), ProducerEpoch(0), sequence);
     builder.append(&NewRecord { timestamp: cluster.wall_ms(0) + skew_ms, ..NewRecord::default() });
-    let batch = builder.build();
+    builder.build()
+}
+
+/// Writes such a batch, and returns it.
+fn write(cluster: &mut Cluster, sequence: i32, skew_ms: i64) -> Batch {
+    let batch = batch(cluster, sequence, skew_ms);
     assert_eq!(cluster.produce("t", &batch).error_code, ErrorCode::NONE);
     batch
 }
@@ -134,5 +139,23 @@ fn a_restart_does_not_restore_a_producer_whose_segment_has_expired() {
         cluster.write("t", ("key", None));
         restart(&mut cluster, Cluster::stop, 0);
         assert!(!is_known(&mut cluster, 0), "{skew_ms}");
+    }
+}
+
+#[test]
+fn a_new_leader_reports_a_gap_only_if_the_producer_does_not_fill_it() {
+    let (ok, retry) = (ErrorCode::NONE, ErrorCode::NOT_ENOUGH_REPLICAS);
+    let gap = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[0, 1], &[]);
+    (0..7).for_each(|sequence| _ = write(&mut cluster, sequence, 0));
+    cluster.stop(0);
+    cluster.run_ms(100);
+    let filled = [(8, retry), (9, retry), (7, ok), (8, ok), (9, ok)];
+    let unfilled = [(11, retry), (12, retry), (11, gap), (12, gap), (11, gap)];
+    let forgotten = [(0, gap)];
+    for (sequence, expected) in filled.into_iter().chain(unfilled).chain(forgotten) {
+        let batch = batch(&cluster, sequence, 0);
+        assert_eq!(cluster.produce("t", &batch).error_code, expected, "sequence {sequence}");
     }
 }

@@ -1,0 +1,50 @@
+//! Checks of logs, which a tagged field requests instead of their producers (decision 0083).
+
+use acl::Operation::{Alter, ClusterAction};
+use base::{Offset, PartitionIndex};
+use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::fan_out::fan_out_topics;
+use bytes::Bytes;
+use protocol::describe_producers_request::TopicRequest;
+use protocol::describe_producers_response::TopicResponse;
+use protocol::{
+    DescribeProducersRequest, DescribeProducersResponse, ErrorCode, UnknownTags, VERIFY_TAG,
+};
+use shard_messages::VerifyLog;
+
+/// The check that a topic asks for, if any.
+pub(super) fn requested(topic: &TopicRequest) -> Option<VerifyLog> {
+    let (_, field) = topic.unknown_tags.0.iter().find(|(tag, _)| *tag == VERIFY_TAG)?;
+    Some(VerifyLog { offset: field.first_chunk().map(|it| Offset(i64::from_be_bytes(*it))) })
+}
+
+pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequest) {
+    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+        let check = requested(&topic).ok_or(ErrorCode::INVALID_REQUEST).and_then(|check| {
+            let operation = if check.offset.is_some() { ClusterAction } else { Alter };
+            let is_allowed = exchange.access().allows_cluster(operation);
+            is_allowed.then_some(check).ok_or(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+        });
+        ((topic.name, check), topic.partition_indexes)
+    }));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, (name, check), index| {
+            let part = check.and_then(|check| {
+                let (key, owner) = exchange.cx.locate(name, PartitionIndex(index))?;
+                Ok((owner, (key, check)))
+            });
+            (index, part.map_err(Err))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(
+                |index, result| super::row(index, result.map(|()| Vec::new())),
+                |(name, _), partitions| TopicResponse { name, partitions, ..Default::default() },
+            );
+            let unknown_tags = UnknownTags(vec![(VERIFY_TAG, Bytes::new())]);
+            let response = DescribeProducersResponse { topics, unknown_tags, ..Default::default() };
+            exchange.respond::<DescribeProducersRequest>(&response);
+        },
+    );
+}

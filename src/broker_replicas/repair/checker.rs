@@ -1,0 +1,174 @@
+//! Runs the checks that are due, the most urgent first, and beside them the background scrub.
+
+use base::{Duration, Instant, Offset, Random, SharedRate, SortedSet, millis};
+use bytes::Bytes;
+use commitlog::{CheckReason, SegmentCheck};
+use io_api::{FileEffect, FileSlice, IoResult};
+use shard_messages::PartitionKey;
+
+use crate::context::Context;
+use crate::files::FileStep;
+use crate::logs::LogSet;
+use crate::setup::Setup;
+
+/// A smaller read counts as this much, because volumes also limit their operations.
+const READ_COST_MIN: u32 = 64 << 10;
+/// The wait for a log whose files are being renamed, or for a disk that is behind.
+const BUSY_BACKOFF: Duration = Duration::from_millis(100);
+/// The first pass leaves the disks to recovery and to replicas that catch up.
+const FIRST_PASS_DELAY: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub(super) struct Checker {
+    due: SortedSet<(CheckReason, PartitionKey)>,
+    /// Logs that could not start their checks. They return when no other is due.
+    postponed: SortedSet<(CheckReason, PartitionKey)>,
+    urgent: Reader,
+    scrub: Reader,
+    /// The rest of the scrub's pass, last first, each with the offset from which it continues.
+    pass: Vec<(PartitionKey, Offset)>,
+    next_pass_at: Option<Instant>,
+    random: Random,
+}
+
+/// Runs one check at a time, within a rate of the node.
+#[derive(Debug)]
+struct Reader {
+    check: Option<(PartitionKey, SegmentCheck)>,
+    is_reading: bool,
+    /// `None` without work.
+    resume_at: Option<Instant>,
+    rate: SharedRate,
+}
+
+impl Checker {
+    pub(super) fn new(setup: &Setup, random: Random) -> Self {
+        let reader = |rate: &SharedRate, resume_at| Reader {
+            check: None,
+            is_reading: false,
+            resume_at,
+            rate: rate.clone(),
+        };
+        let is_scrubbing = setup.config.simple.corelane_log_scrub_rate > 0;
+        Self {
+            due: SortedSet::new(),
+            postponed: SortedSet::new(),
+            urgent: reader(&setup.budgets.repairs, None),
+            scrub: reader(&setup.budgets.scrub, is_scrubbing.then_some(Instant::ZERO)),
+            pass: Vec::new(),
+            next_pass_at: None,
+            random,
+        }
+    }
+
+    pub(super) fn add(&mut self, now: Instant, reason: CheckReason, key: PartitionKey) {
+        self.due.insert((reason, key));
+        self.urgent.resume_at.get_or_insert(now);
+    }
+
+    pub(super) fn on_read(&mut self, is_scrub: bool, result: IoResult<Bytes>) {
+        let reader = if is_scrub { &mut self.scrub } else { &mut self.urgent };
+        reader.is_reading = false;
+        reader.check.as_mut().expect("a check outlasts its read").1.on_read(result);
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        Instant::earliest([self.urgent.next_timer(), self.scrub.next_timer()])
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        let now = cx.now.mono;
+        if self.urgent.next_timer().is_some_and(|at| at <= now) {
+            self.choose_urgent(now, logs);
+            self.urgent.advance(cx, logs);
+        }
+        if self.scrub.next_timer().is_some_and(|at| at <= now) {
+            if self.scrub.check.is_none() {
+                self.choose_scrubbed(cx, logs);
+            }
+            self.scrub.advance(cx, logs);
+        }
+    }
+
+    fn choose_urgent(&mut self, now: Instant, logs: &LogSet) {
+        let first = self.due.first().map(|(reason, _)| *reason);
+        let running = &mut self.urgent.check;
+        if let Some((key, check)) = running.take_if(|it| first.is_some_and(|f| f < it.1.reason())) {
+            self.due.insert((check.reason(), key));
+        }
+        while running.is_none() {
+            let Some((_, key)) = self.due.pop_first() else {
+                self.due = std::mem::take(&mut self.postponed);
+                self.urgent.resume_at = (!self.due.is_empty()).then_some(now + BUSY_BACKOFF);
+                return;
+            };
+            let Some(log) = logs.find(key).map(|token| &logs[token]) else { continue };
+            let Some((reason, base)) = log.due_check() else { continue };
+            match log.start_check(reason, base) {
+                Some(check) => *running = Some((key, check)),
+                None => _ = self.postponed.insert((reason, key)),
+            }
+        }
+    }
+
+    fn choose_scrubbed(&mut self, cx: &Context<'_>, logs: &LogSet) {
+        let now = cx.now.mono;
+        if let Some((key, from)) = self.pass.pop() {
+            let check =
+                logs.find(key).and_then(|it| logs[it].start_check(CheckReason::Scrub, from));
+            self.pass.extend(check.as_ref().map(|it| (key, it.base().plus(1))));
+            self.scrub.check = check.map(|check| (key, check));
+            return;
+        }
+        let interval = millis(cx.setup.config.simple.corelane_log_scrub_interval_ms);
+        let at = *self.next_pass_at.get_or_insert(now + interval.min(FIRST_PASS_DELAY));
+        self.scrub.resume_at = Some(at);
+        if at <= now {
+            self.next_pass_at = Some(now + interval);
+            self.plan_pass(logs);
+        }
+    }
+
+    /// A pass starts at a random byte and wraps around. So every segment is reached even if the
+    /// node always restarts before a pass ends.
+    fn plan_pass(&mut self, logs: &LogSet) {
+        let open = logs.iter().filter(|(token, log)| logs.is_current(*token) && log.is_open());
+        let open = Vec::from_iter(open.map(|(_, log)| (log, log.size_bytes())));
+        let mut skipped = self.random.below(open.iter().map(|it| it.1).sum::<u64>().max(1));
+        let is_first =
+            |(_, size): &(_, u64)| skipped.checked_sub(*size).map(|it| skipped = it).is_none();
+        let Some(first) = open.iter().position(is_first) else { return };
+        self.pass.extend(open.iter().map(|(log, _)| (log.key(), Offset(0))));
+        self.pass.rotate_left(first);
+        let (log, _) = open[first];
+        let start = log.local_log_start_offset();
+        let within = self.random.below(log.end_offset().0.abs_diff(start.0).max(1));
+        self.pass.push((log.key(), start.plus(within.cast_signed())));
+    }
+}
+
+impl Reader {
+    fn next_timer(&self) -> Option<Instant> {
+        self.resume_at.filter(|_| !self.is_reading)
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        let Some((key, check)) = self.check.take() else { return };
+        let Some(token) = logs.find(key) else { return };
+        let Some(FileSlice { file, position, length }) = check.next_read() else {
+            logs[token].finish_check(&check);
+            return logs.request_care(token);
+        };
+        let (now, is_scrub) = (cx.now.mono, check.reason() == CheckReason::Scrub);
+        self.check = Some((key, check));
+        if is_scrub && (logs.write_back().is_full(logs[token].directory()) || logs.is_any_loading())
+        {
+            self.resume_at = Some(now + BUSY_BACKOFF);
+            return;
+        }
+        let delay = self.rate.record(now, length.max(READ_COST_MIN) as usize);
+        (self.is_reading, self.resume_at) = (true, Some(now + delay));
+        let read = FileEffect::Read { token: is_scrub, file, position, length };
+        cx.files.file(cx.effects, read, |is_scrub| FileStep::Check { is_scrub });
+    }
+}

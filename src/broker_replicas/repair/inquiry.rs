@@ -1,0 +1,178 @@
+//! Asks the other replicas, one after another, for the first batches of a range.
+//!
+//! It sends the Fetch of a debugging consumer, which leaders and followers serve, also Kafka's.
+
+use std::ops::Range;
+
+use base::{CompactSort, Duration, NodeId, Offset, ProducerId};
+use commitlog::{CopiedBatches, ReplicaCopy};
+use protocol::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use protocol::fetch_response::PartitionData;
+use protocol::{ErrorCode, FetchRequest, Records};
+
+use crate::context::Context;
+use crate::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
+use crate::logs::ManagedLog;
+
+const DEBUGGING_CONSUMER: i32 = -2;
+/// Only this isolation level returns the aborted transactions.
+const READ_COMMITTED: i8 = 1;
+const FETCH_BYTES_MAX: i32 = 1 << 20;
+/// Gives a replica time to read from remote storage.
+const FETCH_WAIT_MS: i32 = 200;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Inquiry {
+    pub(super) wanted: Range<Offset>,
+    /// The replicas that have not answered. The last one is being asked.
+    replicas: Vec<NodeId>,
+    question: Question,
+    request: Option<RequestId>,
+    response: Option<PartitionData>,
+    /// None of the others has a record below this offset.
+    absent_until: Offset,
+}
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Found(NodeId, CopiedBatches),
+    /// Every replica has answered, and none has a record below this offset.
+    AbsentUntil(Offset),
+    Unavailable,
+}
+
+/// A response without records can leave open what the replica has. A second Fetch settles that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Question {
+    Records,
+    /// The offset was out of range. The response for the end of the range has the log start.
+    LogStart,
+    /// Nothing was committed there. The next offset is out of range if the log ends there.
+    LogEnd,
+}
+
+impl Inquiry {
+    /// Asks `preferred` first, and then the ISR.
+    pub(super) fn new(
+        wanted: Range<Offset>,
+        state: &metadata::Partition,
+        node: NodeId,
+        preferred: NodeId,
+    ) -> Self {
+        let mut replicas = Vec::from_iter(state.replicas.iter().copied().filter(|it| *it != node));
+        replicas.compact_sort_by_key(|it| (*it == preferred, state.isr.contains(it)));
+        let (absent_until, question) = (wanted.end, Question::Records);
+        Self { wanted, replicas, question, request: None, response: None, absent_until }
+    }
+
+    pub(super) fn on_response(&mut self, Completion { id, result, .. }: Completion) {
+        if self.request.take_if(|it| *it == id).is_some() {
+            let response = result.ok().and_then(|it| it.decode::<FetchRequest>().ok());
+            let data = response.and_then(|mut it| it.responses.pop()?.partitions.pop());
+            let error_code = ErrorCode::NETWORK_EXCEPTION;
+            self.response =
+                Some(data.unwrap_or(PartitionData { error_code, ..Default::default() }));
+        }
+    }
+
+    /// `None` while a request is in flight.
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        log: &ManagedLog,
+        state: &metadata::Partition,
+    ) -> Option<Outcome> {
+        while let Some(&replica) = self.replicas.last() {
+            let is_alive = cx.image.and_then(|it| it.broker(replica)).is_some_and(|it| !it.fenced);
+            let are_in_sync = state.isr.contains(&replica) && state.isr.contains(&cx.setup.node);
+            let copy = match self.response.take() {
+                Some(data) => self.judge(log, data, are_in_sync),
+                None if self.request.is_some() => return None,
+                None if is_alive => Err(self.question),
+                None => Ok(ReplicaCopy::Unusable),
+            };
+            let until = match copy {
+                Ok(ReplicaCopy::Valid(batches)) => return Some(Outcome::Found(replica, batches)),
+                Ok(ReplicaCopy::AbsentUntil(offset)) => offset,
+                Ok(ReplicaCopy::Unusable) => self.wanted.start,
+                Err(question) => {
+                    self.question = question;
+                    let fetch = self.fetch(log, state);
+                    self.request =
+                        Some(client.send(cx, Channel::Repair, replica, fetch, FETCH_TIMEOUT));
+                    return None;
+                }
+            };
+            (self.absent_until, self.question) = (self.absent_until.min(until), Question::Records);
+            self.replicas.pop();
+        }
+        Some(match self.absent_until > self.wanted.start {
+            true => Outcome::AbsentUntil(self.absent_until),
+            false => Outcome::Unavailable,
+        })
+    }
+
+    /// What a response proves, or the next question for the same replica.
+    fn judge(
+        &self,
+        log: &ManagedLog,
+        data: PartitionData,
+        are_in_sync: bool,
+    ) -> Result<ReplicaCopy, Question> {
+        let absent = ReplicaCopy::AbsentUntil(self.wanted.end);
+        Ok(match (self.question, data.error_code, data.records) {
+            (Question::Records, ErrorCode::NONE, Some(Records::Bytes(it))) if !it.is_empty() => {
+                let mut copy = log.validate_copy(&self.wanted, it, are_in_sync);
+                if let ReplicaCopy::Valid(batches) = &mut copy {
+                    let aborted = data.aborted_transactions.iter().flatten();
+                    let aborted =
+                        aborted.map(|it| (ProducerId(it.producer_id), Offset(it.first_offset)));
+                    batches.aborted = aborted.collect();
+                }
+                copy
+            }
+            (Question::Records, ErrorCode::NONE, _) => {
+                // A read from remote storage is empty until its download ends.
+                let is_gap = data.last_stable_offset >= self.wanted.end.0 && !log.is_tiered();
+                return if is_gap { Ok(absent) } else { Err(Question::LogEnd) };
+            }
+            (Question::Records, ErrorCode::OFFSET_OUT_OF_RANGE, _) => Err(Question::LogStart)?,
+            // With that error, the field has the end of the replica's own gap.
+            (Question::Records, ErrorCode::REPLICA_NOT_AVAILABLE, _)
+            | (Question::LogStart, ErrorCode::NONE, _) => {
+                ReplicaCopy::AbsentUntil(Offset(data.log_start_offset))
+            }
+            // It is still catching up, and may have the middle of the range.
+            (Question::LogStart, ErrorCode::OFFSET_NOT_AVAILABLE, _) => ReplicaCopy::Unusable,
+            (_, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_NOT_AVAILABLE, _) => absent,
+            _ => ReplicaCopy::Unusable,
+        })
+    }
+
+    fn fetch(&self, log: &ManagedLog, state: &metadata::Partition) -> FetchRequest {
+        let (offset, max_bytes) = match self.question {
+            Question::Records => (self.wanted.start, FETCH_BYTES_MAX),
+            Question::LogStart => (self.wanted.end, 1),
+            Question::LogEnd => (self.wanted.start.plus(1), 1),
+        };
+        let partition = FetchPartition {
+            partition: log.key().partition.0,
+            current_leader_epoch: state.leader_epoch.0,
+            fetch_offset: offset.0,
+            partition_max_bytes: max_bytes,
+            ..Default::default()
+        };
+        let (topic_id, partitions) = (log.key().topic, vec![partition]);
+        FetchRequest {
+            replica_state: ReplicaState { replica_id: DEBUGGING_CONSUMER, ..Default::default() },
+            max_wait_ms: FETCH_WAIT_MS,
+            min_bytes: 1,
+            max_bytes,
+            isolation_level: READ_COMMITTED,
+            topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
+            ..Default::default()
+        }
+    }
+}

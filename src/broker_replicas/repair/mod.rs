@@ -1,0 +1,111 @@
+//! Finds damage in a shard's logs, and repairs it from other replicas (decision 0083).
+//!
+//! Every trigger makes a check due in the log, and only `checker` turns that into damage.
+//! `repairer` replaces the damaged segments with what `inquiry` fetches, and `succession` moves the
+//! leadership meanwhile. The logs hold the state that must survive a move to another shard.
+
+mod checker;
+mod inquiry;
+mod repairer;
+mod succession;
+
+use base::{Duration, Instant, LogRateLimiter, Random};
+use bytes::Bytes;
+use io_api::IoResult;
+use protocol::describe_producers_request::TopicRequest;
+use protocol::{DescribeProducersRequest, UnknownTags, VERIFY_TAG};
+use shard_messages::PartitionKey;
+
+use crate::context::Context;
+use crate::inter_broker::{Channel, InterBrokerClient};
+use crate::logs::LogSet;
+use crate::replicas::ReplicaManager;
+use crate::setup::Setup;
+use checker::Checker;
+use repairer::Repairer;
+pub use succession::Succession;
+
+/// How often a follower asks its leader to check one partition.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The checks and repairs of one shard.
+#[derive(Debug)]
+pub struct Repairs {
+    checker: Checker,
+    repairer: Repairer,
+    pub succession: Succession,
+    reports: LogRateLimiter<PartitionKey>,
+}
+
+impl Repairs {
+    pub fn new(setup: &Setup, random: Random) -> Self {
+        Self {
+            checker: Checker::new(setup, random),
+            repairer: Repairer::default(),
+            succession: Succession::default(),
+            reports: LogRateLimiter::new(1, REPORT_INTERVAL),
+        }
+    }
+
+    /// Queues what a log needs.
+    pub fn attend(&mut self, now: Instant, logs: &LogSet, key: PartitionKey) {
+        let Some(log) = logs.find(key).map(|token| &logs[token]) else { return };
+        if let Some((reason, _)) = log.due_check() {
+            self.checker.add(now, reason, key);
+        }
+        if log.has_damaged_segments() {
+            self.repairer.add(now, key);
+        }
+    }
+
+    /// Asks the leader to check the records that this follower could not append. The follower
+    /// fetches them again, so a lost request is repeated.
+    pub fn report_to_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &LogSet,
+        key: PartitionKey,
+    ) {
+        if let Some(log) = logs.find(key).map(|token| &logs[token])
+            && let Some(state) = cx.image.and_then(|it| it.partition(key.topic, key.partition))
+            && client.has_idle_connection(Channel::Repair, state.leader)
+            && self.reports.allow(cx.now.mono, key).is_some()
+        {
+            let offset = Bytes::copy_from_slice(&log.end_offset().0.to_be_bytes());
+            let topic = TopicRequest {
+                name: (&*log.partition().topic).into(),
+                partition_indexes: vec![key.partition.0],
+                unknown_tags: UnknownTags(vec![(VERIFY_TAG, offset)]),
+            };
+            let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
+            client.send(cx, Channel::Repair, state.leader, request, REPORT_INTERVAL);
+        }
+    }
+
+    /// Takes the outcome of a [`crate::files::FileStep::Check`].
+    pub fn on_read(&mut self, is_scrub: bool, result: IoResult<Bytes>) {
+        self.checker.on_read(is_scrub, result);
+    }
+
+    /// Takes the next steps. A shard that is not active only drops the responses.
+    pub fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        replicas: &mut ReplicaManager,
+        is_active: bool,
+    ) {
+        while let Some(completion) = client.poll(Channel::Repair) {
+            self.repairer.on_response(completion);
+        }
+        if is_active {
+            self.checker.advance(cx, replicas.log_manager_mut().logs_mut());
+            self.repairer.advance(cx, client, replicas.log_manager_mut(), &mut self.succession);
+        }
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        Instant::earliest([self.checker.next_timer(), self.repairer.next_timer()])
+    }
+}

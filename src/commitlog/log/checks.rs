@@ -1,0 +1,201 @@
+//! Finds damaged and missing segments, and keeps readers from skipping the missing ones.
+
+use base::{LeaderEpoch, Offset};
+
+use super::Log;
+use crate::config::Tiering;
+use crate::integrity::{Damage, DamageKind};
+use crate::lifecycle::Operation;
+use crate::searcher::ReadError;
+use crate::segment_check::{CheckReason, Fault, SegmentCheck};
+
+impl Log {
+    /// Sets [`crate::LogConfig::is_replicated`], also for a recovery that has just begun.
+    pub fn set_replicated(&mut self, is_replicated: bool) {
+        self.config.is_replicated = is_replicated;
+        if let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() {
+            recovery.set_replicated(is_replicated);
+        }
+    }
+
+    /// Whether a segment is corrupt or missing, or being repaired.
+    #[inline]
+    pub fn has_damaged_segments(&self) -> bool {
+        !self.integrity.damaged.is_empty()
+    }
+
+    /// Whether [`Log::due_check`] has a result.
+    #[inline]
+    pub fn has_due_checks(&self) -> bool {
+        self.integrity.has_checks()
+    }
+
+    /// Whether compaction, uploads and moves must wait, because they could spread or hide damage.
+    pub fn awaits_repair(&self) -> bool {
+        let is_pending = |it: &Damage| it.kind != DamageKind::Corrupt || !it.has_failed;
+        self.integrity.damaged.values().any(is_pending)
+            || !self.integrity.unchecked_ends.is_empty()
+            || self.is_repairing()
+    }
+
+    /// Something has failed to read from `offset` on. Only a check decides whether that is damage.
+    pub fn suspect(&mut self, offset: Offset) {
+        let segments = self.segments.iter().skip(self.segments.index_containing(offset));
+        // In a compacted log, the next batch may be in the next segment.
+        let count = 1 + usize::from(self.is_compacted());
+        for segment in segments.filter(|it| it.bytes > 0).take(count) {
+            if !self.integrity.damaged.contains_key(&segment.base) {
+                self.integrity.suspects.insert(segment.base);
+            }
+        }
+    }
+
+    /// Makes a check of every segment due.
+    pub fn request_checks(&mut self) {
+        self.integrity.requested.extend(self.segments.iter().map(|it| it.base));
+    }
+
+    /// The most urgent check, with the base offset of its segment.
+    pub fn due_check(&self) -> Option<(CheckReason, Offset)> {
+        let queues = [
+            (CheckReason::Suspicion, &self.integrity.suspects),
+            (CheckReason::End, &self.integrity.unchecked_ends),
+            (CheckReason::Request, &self.integrity.requested),
+        ];
+        queues.into_iter().find_map(|(reason, bases)| Some((reason, *bases.first()?)))
+    }
+
+    /// Starts a check of the first segment that begins at or above `from`. `None` if there is no
+    /// such segment, or files are changing their names.
+    pub fn start_check(&self, reason: CheckReason, from: Offset) -> Option<SegmentCheck> {
+        let index = self.segments.index_from(from);
+        (self.has_stable_names() && index < self.segments.len())
+            .then(|| SegmentCheck::new(&self.segments, index, reason, self.epoch_max()))
+    }
+
+    /// Takes the result of a complete check. If its segment has changed, the check stays due.
+    pub fn finish_check(&mut self, check: &SegmentCheck) {
+        let base = check.base();
+        let is_unchanged = |index: &usize| {
+            self.has_stable_names()
+                && self.segments[*index].used_log() == Some(&check.original)
+                && self.segments[*index].bytes >= check.bytes
+                && check.original.path() == check.file.path()
+        };
+        let Some(index) = self.segments.index_of(base).filter(is_unchanged) else { return };
+        let integrity = &mut self.integrity;
+        if check.reason != CheckReason::End {
+            integrity.suspects.remove(&base);
+            integrity.requested.remove(&base);
+        } else if check.fault.is_some() {
+            // The index may be what is wrong.
+            integrity.suspects.insert(base);
+            return;
+        }
+        let must_reach_next = check.fault.is_none() && integrity.unchecked_ends.remove(&base);
+        let (kind, cause) = match &check.fault {
+            None if must_reach_next && check.reached < self.segments.end_of(index) => {
+                return self.add_missing(check.reached);
+            }
+            None => {
+                // The fault was in a read or in the page cache, or an operator has mended the file.
+                let is_cleared = |it: &Damage| it.kind == DamageKind::Corrupt && it.has_failed;
+                return integrity.damaged.retain(|at, it| *at != base || !is_cleared(it));
+            }
+            Some(Fault::NotFound) => return self.on_file_missing(base),
+            Some(Fault::Invalid) => (DamageKind::Corrupt, "a batch is invalid"),
+            Some(Fault::Unreadable(error)) => (DamageKind::Corrupt, error.as_str()),
+        };
+        self.add_damage(base, kind, check.reached, cause);
+    }
+
+    /// Without another replica, there is nothing for readers to wait for.
+    pub(super) fn on_file_missing(&mut self, base: Offset) {
+        let kind =
+            if self.config.is_replicated { DamageKind::Unlinked } else { DamageKind::Corrupt };
+        self.add_damage(base, kind, base, "a file is missing");
+    }
+
+    /// Stands in for the records from `base` up to the next segment.
+    fn add_missing(&mut self, base: Offset) {
+        self.segments.insert_placeholder(base);
+        self.searcher.clear_cache();
+        self.add_damage(base, DamageKind::Missing, base, "segment files are missing");
+    }
+
+    fn add_damage(&mut self, base: Offset, kind: DamageKind, from: Offset, cause: &str) {
+        let is_end_unchecked = self.integrity.unchecked_ends.remove(&base);
+        if self.integrity.damaged.contains_key(&base) {
+            return;
+        }
+        let (partition, to) =
+            (self.partition(), self.segments.end_of(self.segments.index_from(base)));
+        tracing::error!(%partition, segment = %base, %from, %to, "the log is damaged: {cause}");
+        let (from, has_failed) = (from.min(to.plus(-1)).max(base), !self.config.is_replicated);
+        self.integrity.damaged.insert(base, Damage { kind, from, has_failed, is_end_unchecked });
+    }
+
+    /// A truncation has reloaded the segments from the files, which the missing ones lack.
+    pub(super) fn reload_damage(&mut self) {
+        let active = self.segments.active().base;
+        for base in self.integrity.missing().filter(|base| *base < active) {
+            if self.segments[self.segments.index_from(base.plus(1))].base > self.log_start_offset()
+            {
+                self.segments.insert_placeholder(base);
+            }
+        }
+        self.integrity.retain(&self.segments);
+    }
+
+    /// Once the topic is known not to be tiered, the records below the first segment are missing.
+    pub(super) fn resolve_start(&mut self) {
+        let config = &self.config;
+        if config.tiering != Tiering::Unknown
+            && std::mem::take(&mut self.integrity.is_start_in_doubt)
+            && config.tiering == Tiering::Off
+            && config.is_replicated
+            && !config.may_have_been_tiered
+            && self.log_start_offset() < self.segments[0].base
+        {
+            self.add_missing(self.log_start_offset());
+        }
+    }
+
+    /// Fails if a read from `offset` could skip missing records.
+    #[cold]
+    pub(super) fn check_present(&mut self, offset: Offset) -> Result<(), ReadError> {
+        let base = self.segments[self.segments.index_containing(offset)].base;
+        // A lookup has found the next batch in a later segment, which is suspect after a restart.
+        let found = self.searcher.cached(offset).ok().flatten().map_or(base, |it| it.segment);
+        if let Some(&unchecked) = self.integrity.unchecked_ends.range(base..found.max(base)).next()
+        {
+            self.integrity.suspects.insert(unchecked);
+            return Err(ReadError::AwaitsRepair);
+        }
+        match self.integrity.missing().any(|it| (base..=found).contains(&it)) {
+            true => Err(ReadError::AwaitsRepair),
+            false => Ok(()),
+        }
+    }
+
+    /// If the record at `offset` is certainly missing, the end of that gap.
+    pub fn missing_until(&self, offset: Offset) -> Option<Offset> {
+        let index = self.segments.index_containing(offset);
+        let damage = self.integrity.damaged.get(&self.segments.get(index)?.base)?;
+        (damage.kind == DamageKind::Missing).then(|| self.segments.end_of(index))
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.config.compact || self.first_dirty_offset().is_some()
+    }
+
+    /// The highest plausible epoch of a batch. Only followers depend on it, and a sole replica may
+    /// have been restored from another topic.
+    pub(super) fn epoch_max(&self) -> LeaderEpoch {
+        self.epochs.latest().filter(|_| self.config.is_replicated).unwrap_or(LeaderEpoch(i32::MAX))
+    }
+
+    fn has_stable_names(&self) -> bool {
+        self.lifecycle.is_idle() && !self.cleaner.is_swapping()
+    }
+}

@@ -1,0 +1,177 @@
+//! Replaces a damaged segment, with the batches that its owner fetches from other replicas.
+//!
+//! The owner first fetches the start of a [`Log::damaged_range`], so that no segment is rewritten
+//! in vain. After [`Log::start_repair`] it supplies each [`Log::wanted_range`].
+
+use std::ops::Range;
+
+use base::{Now, Offset, SharedRate};
+use bytes::Bytes;
+use records::StoredBatch;
+
+use super::Log;
+use crate::cleaner::{CopiedBatches, Patch, is_intact};
+use crate::integrity::DamageKind;
+use crate::step::{LogEffects, LogEvent};
+
+/// What another replica has at the start of a range.
+#[derive(Debug)]
+pub enum ReplicaCopy {
+    /// The batches.
+    Valid(CopiedBatches),
+    /// It has no record below this offset.
+    AbsentUntil(Offset),
+    /// It has not answered, or its batch is damaged or from another history.
+    Unusable,
+}
+
+impl Log {
+    /// The damaged offsets of one segment. Successive values of `turn` select each in turn, from
+    /// the last, because a replica serves no repair below a gap of its own.
+    pub fn damaged_range(&self, turn: usize) -> Option<Range<Offset>> {
+        let damaged = &self.integrity.damaged;
+        let (base, damage) = damaged.iter().rev().nth(turn.checked_rem(damaged.len())?)?;
+        let end = self.segments.end_of(self.segments.index_of(*base)?);
+        Some(damage.from.max(self.log_start_offset())..end).filter(|it| !it.is_empty())
+    }
+
+    /// Whether the repair of the segment with `offset` may need no other replica.
+    pub fn may_repair_alone(&self, offset: Offset) -> bool {
+        let segment = self.segments.get(self.segments.index_containing(offset));
+        let damage = segment.and_then(|it| self.integrity.damaged.get(&it.base));
+        damage.is_some_and(|it| it.kind == DamageKind::Unlinked)
+    }
+
+    /// Whether a segment is being rewritten.
+    pub fn is_repairing(&self) -> bool {
+        self.cleaner.is_repairing()
+    }
+
+    /// The offsets for whose first batches the running repair waits.
+    pub fn wanted_range(&self) -> Option<Range<Offset>> {
+        let Range { start, end } = self.cleaner.waiting_patch()?.remaining;
+        Some(start.max(self.log_start_offset())..end).filter(|it| !it.is_empty())
+    }
+
+    /// Judges the committed records that another replica has returned for `wanted`. Unless both
+    /// replicas `are_in_sync`, only equal leader epochs prove that they have the same history.
+    pub fn validate_copy(
+        &self,
+        wanted: &Range<Offset>,
+        mut records: Bytes,
+        are_in_sync: bool,
+    ) -> ReplicaCopy {
+        let (mut batches, mut end) = (Vec::new(), wanted.start);
+        // The log can start within a batch.
+        let mut floor = match self.cleaner.waiting_patch() {
+            Some(patch) => patch.remaining.start,
+            None if wanted.start == self.log_start_offset() => Offset(0),
+            None => wanted.start,
+        };
+        while let Ok(Some(stored)) = StoredBatch::read(&records)
+            && is_intact(&stored, self.epoch_max())
+        {
+            let header = *stored.batch.header();
+            if header.base_offset > end && !self.is_compacted() {
+                if batches.is_empty() {
+                    return ReplicaCopy::AbsentUntil(header.base_offset);
+                }
+                break;
+            }
+            if header.base_offset >= wanted.end {
+                end = wanted.end;
+                break;
+            }
+            let epoch = self.epochs.epoch_at(header.last_offset());
+            let is_ours = are_in_sync || epoch.is_none_or(|it| it == header.leader_epoch);
+            if !is_ours || header.base_offset < floor || header.next_offset() > wanted.end {
+                break;
+            }
+            records = records.slice(stored.bytes.len()..);
+            (floor, end) = (header.next_offset(), header.next_offset());
+            batches.push(stored);
+        }
+        match end > wanted.start {
+            true => ReplicaCopy::Valid(CopiedBatches { batches, end, aborted: Vec::new() }),
+            false => ReplicaCopy::Unusable,
+        }
+    }
+
+    /// Starts to rewrite the damaged segment with `offset`, of which another replica has `first`.
+    /// Unless the log then [`Log::is_repairing`], a roll or a compaction has to end first.
+    pub fn start_repair(
+        &mut self,
+        now: Now,
+        (offset, first): (Offset, Option<&CopiedBatches>),
+        rate: SharedRate,
+        out: &mut LogEffects,
+    ) {
+        let index = self.segments.index_containing(offset);
+        if !self.lifecycle.is_idle() || self.is_repairing() {
+            return;
+        }
+        let mut base = self.segments[index].base;
+        let Some(&damage) = self.integrity.damaged.get(&base) else { return };
+        self.stop_cleaning(out);
+        if self.segments.is_active(index) && self.can_roll() {
+            self.roll_empty(now, self.end_offset(), out);
+        }
+        if base >= self.sealer.sealed_end(&self.segments) || !self.cleaner.is_idle() {
+            return;
+        }
+        let first = first.and_then(|it| it.batches.first()).map(|it| it.batch.header().base_offset);
+        if let Some(first) = first.filter(|it| *it < base && index == 0)
+            && !self.segments[0].has_files
+        {
+            self.integrity.damaged.remove(&std::mem::replace(&mut base, first));
+            self.integrity.damaged.insert(base, damage);
+            self.segments.lower_first_placeholder(base);
+            self.integrity.retain(&self.segments);
+        }
+        let epoch_max = self.epoch_max();
+        let (cleaner, cx) = self.cleaner();
+        cleaner.repair(now, Patch::new(&cx, index, epoch_max), rate, out);
+    }
+
+    /// Adds the start of [`Log::wanted_range`] to the replacement.
+    pub fn supply(
+        &mut self,
+        now: Now,
+        batches: CopiedBatches,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let (cleaner, cx) = self.cleaner();
+        cleaner.supply(&cx, batches);
+        self.advance_cleaner(now, out, events);
+    }
+
+    /// No replica has these [missing](Log::missing_until) records, so readers skip them as they
+    /// would in Kafka. Returns false if that takes a running repair.
+    pub fn give_up(
+        &mut self,
+        now: Now,
+        Range { start: from, end: to }: Range<Offset>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> bool {
+        if self.is_repairing() {
+            let nothing = CopiedBatches { batches: Vec::new(), end: to, aborted: Vec::new() };
+            self.supply(now, nothing, out, events);
+        } else if from == self.log_start_offset() && self.delete_records(now, to, out).is_ok() {
+            events.push(LogEvent::LogStartAdvanced { log_start_offset: to });
+        } else {
+            return false;
+        }
+        tracing::error!(partition = %self.partition(), %from, %to, "no replica has these records");
+        true
+    }
+
+    /// No replica can supply the records now. The damaged segment stays as it is.
+    pub fn postpone_repair(&mut self, out: &mut LogEffects) {
+        self.integrity.damaged.values_mut().for_each(|it| it.has_failed = true);
+        if self.is_repairing() {
+            self.stop_cleaning(out);
+        }
+    }
+}

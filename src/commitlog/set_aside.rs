@@ -1,0 +1,170 @@
+//! The files in which a node keeps committed records that it had to truncate (decision 0084).
+
+mod transfer;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::{Locked, Offset, SortedMap, TopicPartition};
+use io_api::DirectoryEntry;
+
+use crate::names;
+
+pub(crate) use transfer::{Piece, Transfer};
+
+/// The limit on the files of one log directory, including empty ones.
+const FILES_MAX: usize = 1 << 14;
+
+/// A file at the top level of a log directory. It is empty if its records could not be kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetAsideFile {
+    /// Its name.
+    pub name: Arc<str>,
+    /// The wall time of the truncation.
+    pub created_ms: i64,
+    /// Its size.
+    pub bytes: u64,
+}
+
+impl SetAsideFile {
+    /// `None` for any other entry of a log directory.
+    pub fn parse(entry: &DirectoryEntry) -> Option<Self> {
+        let created_ms =
+            names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
+        Some(Self { name: entry.name.as_str().into(), created_ms, bytes: entry.length })
+    }
+}
+
+/// The node's budget for those files. Clones share it.
+#[derive(Clone, Debug)]
+pub struct SetAsideFiles {
+    bytes_max: u64,
+    /// See [`Self::for_unconfirmed`].
+    is_unconfirmed: bool,
+    state: Arc<Locked<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    directories: SortedMap<PathBuf, Charges>,
+    reservations: usize,
+}
+
+#[derive(Debug, Default)]
+struct Charges {
+    files: SortedMap<Arc<str>, u64>,
+    committed_files: u64,
+    bytes: u64,
+    /// See [`SetAsideFiles::take_new`].
+    new: Vec<SetAsideFile>,
+}
+
+impl Charges {
+    fn set(&mut self, name: &Arc<str>, bytes: Option<u64>) {
+        let old = match bytes {
+            Some(bytes) => self.files.insert(Arc::clone(name), bytes),
+            None => self.files.remove(name),
+        };
+        if name.ends_with(names::SET_ASIDE_SUFFIX) {
+            self.committed_files += u64::from(bytes.is_some());
+            self.committed_files -= u64::from(old.is_some());
+        }
+        self.bytes = self.bytes.saturating_sub(old.unwrap_or(0)).saturating_add(bytes.unwrap_or(0));
+    }
+}
+
+impl SetAsideFiles {
+    /// `bytes_max` limits the files of all log directories together.
+    pub fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, is_unconfirmed: false, state: Arc::default() }
+    }
+
+    /// The same budget, for records that may never have been committed. Any crash of a leader can
+    /// leave such records, so they raise no alert, and fit only into the first half of the limits.
+    pub fn for_unconfirmed(&self) -> Self {
+        Self { is_unconfirmed: true, ..self.clone() }
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
+    }
+
+    /// The number of a log directory's files with committed records, and the size of all its files.
+    /// Both include unfinished ones.
+    pub fn usage(&self, directory: &Path) -> (u64, u64) {
+        let usage = |it: &Charges| (it.committed_files, it.bytes);
+        self.state.with(|state| state.directories.get(directory).map_or((0, 0), usage))
+    }
+
+    /// Records the size of a file, whatever the limit. `None` means that it is gone.
+    pub fn set_size(&self, directory: &Path, name: &Arc<str>, bytes: Option<u64>) {
+        self.state.with(|it| it.directories.entry(directory.into()).or_default().set(name, bytes));
+    }
+
+    /// The files that logs have stopped writing since the last call. They may be shorter than
+    /// planned, or missing.
+    pub fn take_new(&self, directory: &Path) -> Vec<SetAsideFile> {
+        let take = |it: &mut Charges| std::mem::take(&mut it.new);
+        self.state.with(|state| state.directories.get_mut(directory).map(take)).unwrap_or_default()
+    }
+
+    /// Reserves an unused name, with `bytes` if they fit and otherwise with none.
+    fn reserve(
+        &self,
+        directory: &Path,
+        (partition, base): (&TopicPartition, Offset),
+        now_ms: i64,
+        bytes: u64,
+    ) -> Option<Reservation> {
+        let suffix =
+            if self.is_unconfirmed { names::UNCONFIRMED_SUFFIX } else { names::SET_ASIDE_SUFFIX };
+        let file = self.state.with(|state| {
+            let needed =
+                state.directories.values().map(|it| it.bytes).fold(bytes, u64::saturating_add);
+            let bytes = if needed <= self.bytes_max { bytes } else { 0 };
+            let charges = state.directories.entry(directory.into()).or_default();
+            let is_half_used = needed > self.bytes_max / 2 || charges.files.len() >= FILES_MAX / 2;
+            if charges.files.len() >= FILES_MAX || (self.is_unconfirmed && is_half_used) {
+                return None;
+            }
+            let (name, created_ms) = (now_ms..i64::MAX)
+                .map(|ms| {
+                    (Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)), ms)
+                })
+                .find(|(name, _)| !charges.files.contains_key(name))?;
+            charges.set(&name, Some(bytes));
+            state.reservations += 1;
+            Some(SetAsideFile { name, created_ms, bytes })
+        })?;
+        Some(Reservation { files: self.clone(), directory: directory.into(), file })
+    }
+}
+
+/// A file that a log is writing.
+#[derive(Debug)]
+struct Reservation {
+    files: SetAsideFiles,
+    directory: PathBuf,
+    file: SetAsideFile,
+}
+
+impl Reservation {
+    /// The node's reservations, including this one.
+    fn concurrency(&self) -> usize {
+        self.files.state.with(|state| state.reservations)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.files.state.with(|state| {
+            state.reservations -= 1;
+            state
+                .directories
+                .entry(self.directory.clone())
+                .or_default()
+                .new
+                .push(self.file.clone());
+        });
+    }
+}

@@ -1,0 +1,236 @@
+//! Finding damage, and repairing it from a second log.
+
+use base::{ProducerEpoch, ProducerId, SharedRate};
+use records::{ControlKey, ControlType};
+
+use super::*;
+use crate::{CheckReason, ReplicaCopy};
+
+const END: Offset = Offset(30);
+
+/// Segments of three batches with two records each.
+fn config() -> LogConfig {
+    let segment_bytes = 3 * batch_bytes() as u32;
+    let file_delete_delay = Duration::ZERO;
+    LogConfig { segment_bytes, file_delete_delay, is_replicated: true, ..LogConfig::default() }
+}
+
+fn batch_bytes() -> usize {
+    builder(Offset(0), |it| it).size()
+}
+
+fn builder(base: Offset, change: fn(BatchBuilder) -> BatchBuilder) -> Batch {
+    let mut builder =
+        change(BatchBuilder::new(base, Compression::None).leader_epoch(LeaderEpoch(0)));
+    let record = NewRecord { timestamp: 1, value: Some(&[7; 20]), ..NewRecord::default() };
+    (0..2).for_each(|_| builder.append(&record));
+    builder.build()
+}
+
+fn fill(mut bench: Bench) -> Bench {
+    while bench.log.end_offset() < END {
+        let batch = builder(bench.log.end_offset(), |it| it);
+        bench.log.append(bench.now, &[appended(&batch)]).unwrap();
+        bench.run();
+    }
+    bench
+}
+
+fn healthy() -> Bench {
+    fill(Bench::create(config()))
+}
+
+fn without(mut disk: Disk, bases: &[i64]) -> Disk {
+    let is_removed = |path: &str| bases.iter().any(|base| path.contains(&format!("{base:020}")));
+    disk.files.retain(|path, _| !is_removed(&path.to_string_lossy()));
+    disk
+}
+
+fn flip(bench: &mut Bench, base: i64, position: usize) {
+    bench.disk.files.get_mut(&Bench::path(&format!("{base:020}.log"))).unwrap()[position] ^= 1;
+}
+
+fn from(offset: Offset) -> ReadRequest {
+    ReadRequest { offset, up_to: END, bytes_max: 1 << 20, at_least_one: true }
+}
+
+fn content(bench: &Bench) -> Vec<Bytes> {
+    bench.disk.clone().batches().iter().map(|it| it.bytes().clone()).collect()
+}
+
+fn check(bench: &mut Bench) {
+    while let Some((reason, base)) = bench.log.due_check() {
+        let mut check = bench.log.start_check(reason, base).unwrap();
+        while let Some(FileSlice { file, position, length }) = check.next_read() {
+            assert_eq!(file.is_uncached(), reason == CheckReason::Request);
+            let read = FileEffect::Read { token: (), file, position, length };
+            check.on_read(bench.disk.perform(read).unwrap().1.read());
+        }
+        bench.log.finish_check(&check);
+    }
+}
+
+/// Returns the disk after each effect.
+fn repair(bench: &mut Bench, source: &mut Bench) -> Vec<Disk> {
+    let mut disks = Vec::new();
+    check(bench);
+    while let Some(wanted) = bench.log.wanted_range().or(bench.log.damaged_range(0)) {
+        let plan = source.read(from(wanted.start)).unwrap();
+        let copy = bench.log.validate_copy(&wanted, source.bytes_of(&plan), false);
+        let ReplicaCopy::Valid(mut batches) = copy else { panic!("{wanted:?}: {copy:?}") };
+        let aborted = source.log.aborted_transactions(wanted.start, plan.below);
+        batches.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+        let Bench { log, now, out, events, .. } = bench;
+        match log.is_repairing() {
+            true => log.supply(*now, batches, out, events),
+            false => {
+                log.start_repair(*now, (wanted.start, Some(&batches)), SharedRate::default(), out)
+            }
+        }
+        bench.at_every_step(|_, disk| disks.push(disk));
+        check(bench);
+    }
+    disks
+}
+
+#[test]
+fn a_flip_in_any_byte_of_a_batch_is_found_and_repaired() {
+    let mut source = healthy();
+    for base in [6, 24] {
+        for position in batch_bytes()..3 * batch_bytes() {
+            let mut bench = healthy();
+            flip(&mut bench, base, position);
+            bench.log.request_checks();
+            repair(&mut bench, &mut source);
+            assert_eq!(content(&bench), content(&source), "byte {position} of {base}");
+        }
+    }
+}
+
+#[test]
+fn two_copies_of_a_segment_with_different_damage_repair_each_other() {
+    let (mut first, mut second) = (healthy(), healthy());
+    flip(&mut first, 6, 70);
+    flip(&mut first, 6, 2 * batch_bytes() + 70);
+    flip(&mut second, 6, batch_bytes() + 70);
+    first.log.suspect(Offset(7));
+    second.log.suspect(Offset(7));
+    repair(&mut first, &mut second);
+    repair(&mut second, &mut first);
+    assert_eq!(content(&second), content(&healthy()));
+}
+
+#[test]
+fn a_crash_leaves_the_damaged_segment_or_its_whole_replacement() {
+    let (mut bench, mut source) = (healthy(), healthy());
+    flip(&mut bench, 6, 70);
+    let name = format!("{:020}.log", 6);
+    let versions = [bench.content(&name).to_vec(), source.content(&name).to_vec()];
+    bench.log.suspect(Offset(6));
+    for disk in repair(&mut bench, &mut source) {
+        let found = Checkpoints { recovery_point: Offset(24), ..Checkpoints::default() };
+        assert!(versions.contains(&Bench::open(disk, config(), found).content(&name).to_vec()));
+    }
+}
+
+#[test]
+fn missing_segments_are_never_skipped_and_are_restored_despite_crashes() {
+    let mut source = healthy();
+    for bases in [&[0, 6][..], &[6, 12], &[0, 12]] {
+        for found in [clean(), Checkpoints { recovery_point: Offset(24), ..Default::default() }] {
+            let mut bench = Bench::open(without(healthy().close(), bases), config(), found);
+            assert_eq!(bench.log.log_start_offset(), Offset(0));
+            for base in bases {
+                assert_eq!(bench.read(from(Offset(*base))).unwrap_err(), ReadError::AwaitsRepair);
+            }
+            for disk in repair(&mut bench, &mut source) {
+                let found = Checkpoints { recovery_point: Offset(24), ..Default::default() };
+                let mut bench = Bench::open(disk, config(), found);
+                repair(&mut bench, &mut source);
+                assert_eq!(content(&bench), content(&source), "{bases:?}");
+            }
+            assert_eq!(bench.consume(Offset(0), END, 200).len(), 15);
+        }
+    }
+}
+
+#[test]
+fn a_file_that_disappears_under_an_open_log_is_restored() {
+    let (mut bench, mut source) = (Bench::open(healthy().close(), config(), clean()), healthy());
+    check(&mut bench);
+    bench.disk = without(bench.disk, &[6]);
+    assert_eq!(bench.read(from(Offset(8))).unwrap_err(), ReadError::AwaitsRepair);
+    repair(&mut bench, &mut source);
+    assert_eq!(content(&bench), content(&source));
+}
+
+#[test]
+fn a_truncation_keeps_gaps_known_and_a_log_may_start_within_a_missing_batch() {
+    let found = Checkpoints { log_start_offset: Offset(3), ..clean() };
+    let mut bench = Bench::open(without(healthy().close(), &[0, 12]), config(), found);
+    check(&mut bench);
+    bench.log.truncate_to(bench.now, Offset(20), &mut bench.out, &mut bench.events);
+    bench.run();
+    repair(&mut bench, &mut healthy());
+    assert_eq!(bench.log.log_start_offset(), Offset(3));
+    assert_eq!(content(&bench), content(&healthy())[1..10]);
+}
+
+#[test]
+fn a_restored_marker_aborts_its_transaction_again() {
+    let mut source = Bench::create(config());
+    let begin = |it: BatchBuilder| it.producer(ProducerId(9), ProducerEpoch(0), 0).transactional();
+    for base in [0, 2, 4] {
+        source.log.append(source.now, &[appended(&builder(Offset(base), begin))]).unwrap();
+    }
+    let marker = BatchBuilder::new(Offset(6), Compression::None).leader_epoch(LeaderEpoch(0));
+    let mut marker = begin(marker).control();
+    let (key, value) =
+        (ControlKey::new(ControlType::Abort).write(), records::end_transaction_marker(0));
+    marker.append(&NewRecord { key: Some(&key), value: Some(&value), ..NewRecord::default() });
+    source.log.append(source.now, &[appended(&marker.build())]).unwrap();
+    let disk = fill(source).close();
+    let mut bench = Bench::open(without(disk.clone(), &[6]), config(), clean());
+    check(&mut bench);
+    let read = bench.log.read_committed(from(Offset(0)), &mut bench.out);
+    assert_eq!(read.unwrap_err(), ReadError::AwaitsRepair);
+    repair(&mut bench, &mut Bench::open(disk, config(), clean()));
+    let bench = Bench::open(bench.close(), config(), clean());
+    let aborted = bench.log.aborted_transactions(Offset(0), Offset(2));
+    assert_eq!(Vec::from_iter(aborted.map(|it| (it.first_offset.0, it.last_offset.0))), [(0, 6)]);
+}
+
+#[test]
+fn a_deletion_without_a_checkpoint_is_no_damage() {
+    // A log that is not replicated deletes as release 0.3.0 does, and leaves only `.deleted` files.
+    for is_replicated in [true, false] {
+        let (mut bench, mut disks) = (healthy(), Vec::new());
+        bench.log.set_replicated(is_replicated);
+        bench.log.delete_records(bench.now, Offset(13), &mut bench.out).unwrap();
+        bench.at_every_step(|_, disk| disks.push(disk));
+        bench.run_timer();
+        disks.extend(is_replicated.then_some(bench.disk));
+        for disk in disks {
+            let mut bench = Bench::open(disk, config(), Checkpoints::default());
+            check(&mut bench);
+            assert!(!bench.log.has_damaged_segments(), "{:?}", bench.disk.files.keys());
+        }
+    }
+}
+
+#[test]
+fn a_sole_replica_serves_what_it_has() {
+    let config = LogConfig { is_replicated: false, ..config() };
+    let mut bench = Bench::open(without(healthy().close(), &[0, 12]), config, clean());
+    assert_eq!(bench.log.log_start_offset(), Offset(6));
+    assert_eq!(bench.consume(Offset(6), END, 200).len(), 9);
+}
+
+#[test]
+fn a_gap_after_a_corrupt_segment_is_found_too() {
+    let mut bench = Bench::open(without(healthy().close(), &[12]), config(), clean());
+    flip(&mut bench, 6, 70);
+    bench.log.suspect(Offset(6));
+    repair(&mut bench, &mut healthy());
+    assert_eq!(content(&bench), content(&healthy()));
+}

@@ -1,0 +1,124 @@
+//! The leader's table of the nodes' clocks, and its verdict on them.
+
+use base::{AnchoredClock, CompactSort, Duration, Instant, NodeId, Now, SortedMap};
+use protocol::clocks::{ClockReport, ClockSkew};
+
+use super::{NOISE_MS, SKEW_MS_MAX, Verdict};
+
+/// Further nodes get the verdict, but have no part in it.
+const NODES_MAX: usize = 4_096;
+/// A running node fetches twice a second.
+const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a verdict is reused while no clock changes.
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node must repeat a report that looks delayed. Delayed ones arrive in a burst.
+const REPETITION_TIME: Duration = Duration::from_secs(2);
+/// The start of 2020. An earlier clock was never set, and nothing would ever expire by it.
+const PLAUSIBLE_MS_MIN: i64 = 1_577_836_800_000;
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    clock: AnchoredClock,
+    /// Since when the node has reported this clock.
+    since: Instant,
+    is_confirmed: bool,
+    may_be_delayed: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Census {
+    /// The time of each node's last Fetch, and its clock if it reports one.
+    nodes: SortedMap<NodeId, (Instant, Option<Sample>)>,
+    verdict: Verdict,
+    recount_at: Instant,
+}
+
+impl Census {
+    pub(super) fn new() -> Self {
+        Self { nodes: SortedMap::new(), verdict: Verdict::Pending, recount_at: Instant::ZERO }
+    }
+
+    /// `majority` is the last one that this node knows of.
+    pub(super) fn record(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        report: Option<ClockReport>,
+        majority: Option<AnchoredClock>,
+    ) {
+        let known = self.nodes.get(&node).map(|it| it.1);
+        if known.is_none() && self.nodes.len() >= NODES_MAX {
+            return;
+        }
+        let sample = report.map(|ClockReport { wall_ms, is_confirmed }| {
+            let clock = AnchoredClock::new(Now { mono: now, wall_ms });
+            let same = known.flatten().filter(|it| it.clock.is_within(NOISE_MS, clock));
+            let since = same.map_or(now, |it| it.since);
+            // A node that had set its clock back would not call it confirmed.
+            let may_be_delayed = is_confirmed
+                && majority.is_some_and(|it| clock < it && !clock.is_within(SKEW_MS_MAX, it))
+                && now.since(since) < REPETITION_TIME;
+            Sample { clock, since, is_confirmed, may_be_delayed }
+        });
+        if known.is_none() || sample.is_some_and(|it| it.since == now) {
+            self.recount_at = now;
+        }
+        self.nodes.insert(node, (now, sample));
+    }
+
+    /// `members` are the voters and the registered brokers.
+    pub(super) fn verdict(
+        &mut self,
+        now: Instant,
+        members: impl Iterator<Item = NodeId>,
+    ) -> Verdict {
+        if self.recount_at <= now {
+            self.recount_at = now + RECOUNT_INTERVAL;
+            self.nodes.retain(|_, (heard_at, _)| now.since(*heard_at) <= REPORT_LIFETIME);
+            self.verdict = self.recount(now, members);
+        }
+        self.verdict
+    }
+
+    /// The nodes that disagree with the last verdict.
+    pub(super) fn skews(&self) -> Vec<ClockSkew> {
+        let (Verdict::Majority(time) | Verdict::Split(time)) = self.verdict else {
+            return Vec::new();
+        };
+        self.samples()
+            .filter(|(_, it)| !it.clock.is_within(SKEW_MS_MAX, time))
+            .map(|(node, it)| ClockSkew { node: node.0, ahead_ms: it.clock.ms_ahead_of(time) })
+            .collect()
+    }
+
+    fn recount(&self, now: Instant, mut members: impl Iterator<Item = NodeId>) -> Verdict {
+        let mut samples = Vec::from_iter(self.samples().map(|it| it.1));
+        if samples.len() < 2 {
+            let is_heard = |node| {
+                let sample = self.nodes.get(&node).map(|it| it.1);
+                sample.is_some_and(|it| it.is_none_or(|it| !it.may_be_delayed))
+            };
+            return if members.all(is_heard) { Verdict::Alone } else { Verdict::Pending };
+        }
+        samples.compact_sort_by_key(|it| it.clock);
+        // The clocks that have not moved since the last majority break a tie.
+        let confirmed = || Vec::from_iter(samples.iter().copied().filter(|it| it.is_confirmed));
+        if let Some(clock) = majority(&samples).or_else(|| majority(&confirmed())) {
+            return Verdict::Majority(clock);
+        }
+        let plausible = samples.iter().find(|it| it.clock.read_ms(now) >= PLAUSIBLE_MS_MIN);
+        Verdict::Split(plausible.unwrap_or(&samples[0]).clock)
+    }
+
+    fn samples(&self) -> impl Iterator<Item = (NodeId, Sample)> {
+        let all = self.nodes.iter().filter_map(|(node, (_, sample))| Some((*node, (*sample)?)));
+        all.filter(|(_, it)| !it.may_be_delayed)
+    }
+}
+
+/// The median, if more than half of the clocks agree with it.
+fn majority(sorted: &[Sample]) -> Option<AnchoredClock> {
+    let median = sorted[sorted.len().checked_sub(1)? / 2].clock;
+    let agreeing = sorted.iter().filter(|it| it.clock.is_within(SKEW_MS_MAX, median)).count();
+    (2 * agreeing > sorted.len()).then_some(median)
+}

@@ -1,0 +1,298 @@
+//! Takes a cluster through the incidents of a seed, and audits it after each.
+
+use base::{Duration, PartitionIndex, Random};
+use metadata::{Image, Partition, Resource};
+use protocol::{ElectLeadersRequest, Request};
+use sim_driver::Crash;
+
+use super::clients::{Producer, Reader};
+use super::incident::{Incident, Outage, Scenario, UncleanElection};
+use super::ledger::Census;
+use super::{BROKERS, DamageRun, PARTITIONS, TOPIC, copies};
+use crate::cluster::actors::{LatePipeline, Phase, Pipeline, Target, leader};
+use crate::cluster::limits::pick;
+use crate::cluster::plan::{Plan, TopicPlan};
+use crate::cluster::requests::{self, CREATE_VERSION};
+use crate::cluster::storage::{UNCLEAN_ELECTION, alter, delete_records, node_id};
+use crate::excuses::Excuse;
+use crate::history::Counts;
+use crate::planted_faults::PlantedFault;
+use crate::violation::{Violation, ensure};
+
+/// How long the cluster may take for something that must happen.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// The interval of repeated requests and of checks that read the disks.
+const POLL: Duration = Duration::from_millis(300);
+const UNCLEAN_ENABLE: &str = "unclean.leader.election.enable";
+
+pub(super) struct Script<'a> {
+    pub(super) run: &'a mut DamageRun,
+    pub(super) plan: &'a Plan,
+    pub(super) scenario: &'a Scenario,
+    pub(super) rng: Random,
+    pub(super) planted: Option<PlantedFault>,
+}
+
+impl Script<'_> {
+    pub(super) fn execute(&mut self) -> Result<Counts, Violation> {
+        self.run.start_nodes(self.plan);
+        self.create_topic()?;
+        for incident in &self.scenario.incidents {
+            let is_synced = self.scenario.is_synced;
+            self.run_incident(incident)
+                .map_err(|it| Violation(format!("{it}; synced: {is_synced}, {incident:?}")))?;
+        }
+        self.run.stop_nodes(self.plan)?;
+        let ledger = self.run.workload.ledger();
+        Ok(Counts { excuses: ledger.excuses.counts(), ..ledger.counts })
+    }
+
+    fn create_topic(&mut self) -> Result<(), Violation> {
+        self.expect("the brokers do not start", |it| it.env.image().alive_brokers().count() == 3)?;
+        let topic = TopicPlan {
+            partitions: PARTITIONS.len(),
+            replicas: 3,
+            min_isr: 2,
+            is_synced: self.scenario.is_synced,
+            record_bytes: None,
+            segment_bytes: pick(&mut self.rng, &[800, 800, 1_500, 1 << 20]),
+        };
+        let request = requests::create_topic(TOPIC, topic);
+        self.request("no topic", CREATE_VERSION, &request, |it| it.topic_id(TOPIC).is_some())?;
+        if self.planted == Some(PlantedFault::ElectsWithoutEvidence) {
+            self.configure(UNCLEAN_ENABLE, "true")?;
+        }
+        // A leader whose clock is behind would reject the records.
+        self.configure("message.timestamp.after.max.ms", &i64::MAX.to_string())
+    }
+
+    fn run_incident(&mut self, incident: &Incident) -> Result<(), Violation> {
+        self.run.workload.enter(Phase::Faults);
+        PARTITIONS.for_each(|it| self.run.workload.spawn(Producer::new(it)));
+        self.await_writes(30)?;
+        if incident.trims {
+            self.trim();
+            self.await_writes(6)?;
+        }
+        if let Some(stale) = incident.stale {
+            self.note(&format!("n{stale} becomes stale"));
+            let crash = pick(&mut self.rng, &[None, Some(Crash::Kill)]);
+            self.take_down(stale, crash)?;
+            self.await_writes(12)?;
+        }
+        self.note(&format!("{incident:?}"));
+        let mut census = self.strike(incident)?;
+        self.restart(incident.absent)?;
+        if let Some(absent) = incident.absent {
+            self.run.run_for(Duration::from_millis(1_000 + self.rng.below(3_000)))?;
+            if let Some(election) = incident.election {
+                let elected = self.elect_uncleanly(election)?;
+                census.elections.extend(elected.into_iter().map(|it| (it, Excuse::SetAside)));
+                self.run.run_for(Duration::from_millis(self.rng.below(1_000)))?;
+            }
+            self.note(&format!("n{absent} returns"));
+            self.restart(None)?;
+        }
+        self.audit(incident.victim, &census)
+    }
+
+    /// Deletes the older half of the first partition.
+    fn trim(&mut self) {
+        let acknowledged = &mut self.run.workload.ledger.acknowledged;
+        let own = Vec::from_iter(acknowledged.keys().filter(|it| it.partition == 0));
+        let offset = own.get(own.len() / 2).map_or(0, |it| it.offset);
+        acknowledged.retain(|it, _| it.partition != 0 || it.offset >= offset);
+        let trimmed_to = &mut self.run.workload.ledger.trimmed_to;
+        *trimmed_to = offset.max(*trimmed_to);
+        let request = delete_records(TOPIC, offset);
+        let pipeline = Pipeline::new(Target::CurrentLeader((TOPIC, 0)), 1, &request);
+        self.run.workload.spawn(LatePipeline(Some(pipeline)));
+    }
+
+    /// Causes the outage and the damage.
+    fn strike(&mut self, incident: &Incident) -> Result<Census, Violation> {
+        self.run.run_for(Duration::from_micros(self.rng.below(100_000)))?;
+        match incident.outage {
+            Outage::None => {}
+            Outage::Victim(crash) => self.take_down(incident.victim, crash)?,
+            Outage::PowerLoss => (0..self.run.node_count())
+                .try_for_each(|it| self.run.crash(it, Crash::PowerLoss))?,
+        }
+        if let Some(absent) = incident.absent {
+            self.run.crash(absent, Crash::Kill)?;
+        }
+        let shortened = self.run.damage(self.plan, incident, &mut self.rng);
+        let has_crashed = matches!(incident.outage, Outage::PowerLoss | Outage::Victim(Some(_)));
+        let unnoticed = shortened.into_iter().filter(|_| has_crashed && self.scenario.is_synced);
+        let trimmed_to = self.run.workload.ledger().trimmed_to;
+        let all_lost_power = incident.outage == Outage::PowerLoss;
+        let victim_lost_power = incident.outage == Outage::Victim(Some(Crash::PowerLoss));
+        let copies = BROKERS.map(|node| {
+            let has_lost_power = all_lost_power || victim_lost_power && node == incident.victim;
+            copies::in_logs(self.run.env.world.peek_disk(node), trimmed_to, has_lost_power)
+        });
+        Ok(Census {
+            copies,
+            next_batch: self.run.workload.ledger().next_batch,
+            lost_unsynced: all_lost_power && !self.scenario.is_synced,
+            absent: incident.absent,
+            elections: unnoticed.map(|it| (it, Excuse::UnnoticedLoss)).collect(),
+        })
+    }
+
+    fn take_down(&mut self, node: usize, crash: Option<Crash>) -> Result<(), Violation> {
+        match crash {
+            Some(crash) => self.run.crash(node, crash),
+            None => self.run.stop(&[node], DEADLINE),
+        }
+    }
+
+    /// Starts the nodes that are down in a random order, and waits for their new registrations.
+    fn restart(&mut self, except: Option<usize>) -> Result<(), Violation> {
+        let before = self.run.env.image();
+        let mut down = Vec::from_iter(0..self.run.node_count());
+        down.retain(|node| Some(*node) != except && !self.run.env.world.is_running(*node));
+        let brokers = Vec::from_iter(BROKERS.into_iter().filter(|it| down.contains(it)));
+        while !down.is_empty() {
+            self.run.run_for(Duration::from_millis(pick(&mut self.rng, &[60, 60, 300, 2_000])))?;
+            self.run.start(down.swap_remove(self.rng.below(down.len() as u64) as usize))?;
+        }
+        self.expect("a broker does not return", |run| {
+            let image = run.env.image();
+            brokers.iter().map(|node| node_id(*node)).all(|id| {
+                let registrations = image.broker(id).zip(before.broker(id));
+                registrations.is_some_and(|(new, old)| new.epoch != old.epoch && !new.fenced)
+            })
+        })
+    }
+
+    /// Returns the partitions that had no leader.
+    fn elect_uncleanly(&mut self, election: UncleanElection) -> Result<Vec<i32>, Violation> {
+        const FAILURE: &str = "no unclean election";
+        self.expect("no fencing", |run| run.env.image().alive_brokers().count() == 2)?;
+        let has_leader = |image: &Image, index| leader(image, (TOPIC, index)).is_some();
+        let offline = PARTITIONS.filter(|it| !has_leader(&self.run.env.image(), *it));
+        let offline: Vec<i32> = offline.collect();
+        self.note(&format!("unclean election of {offline:?}"));
+        if election == UncleanElection::Request {
+            for &index in &offline {
+                let preferred = requests::elect_preferred(TOPIC, index as usize);
+                let request = ElectLeadersRequest { election_type: UNCLEAN_ELECTION, ..preferred };
+                self.request(FAILURE, 2, &request, |image| has_leader(image, index))?;
+            }
+        } else if !offline.is_empty() {
+            self.configure(UNCLEAN_ENABLE, "true")?;
+            self.expect(FAILURE, |run| offline.iter().all(|it| has_leader(&run.env.image(), *it)))?;
+            self.configure(UNCLEAN_ENABLE, "false")?;
+        }
+        Ok(offline)
+    }
+
+    /// Lets the victim lead, so that its damage can spread. Then reads the logs and the disks.
+    fn audit(&mut self, victim: usize, census: &Census) -> Result<(), Violation> {
+        self.note("audit");
+        self.await_full_isrs()?;
+        PARTITIONS.into_iter().try_for_each(|index| self.move_leader(index, victim))?;
+        self.await_writes(9)?;
+        self.run.end_damage(victim);
+        self.run.workload.enter(Phase::Recovery);
+        self.expect("not writable", |run| run.workload.is_idle())?;
+        self.run.workload.ledger.readable.clear();
+        PARTITIONS.for_each(|it| self.run.workload.spawn(Reader::new(it)));
+        self.expect("unreadable record", |run| run.workload.is_idle())?;
+        let disks = BROKERS.map(|node| self.run.env.world.peek_disk(node));
+        let set_aside = disks.into_iter().flat_map(copies::set_aside).collect();
+        self.run.workload.ledger.check_readable(census, &set_aside)?;
+        let deadline = self.run.now() + DEADLINE;
+        while let Err(violation) = BROKERS.into_iter().try_for_each(|node| {
+            let (disk, ledger) = (self.run.env.world.peek_disk(node), self.run.workload.ledger());
+            let copies = copies::in_logs(disk, ledger.trimmed_to, false);
+            ledger.check_repaired(node, &copies)
+        }) {
+            ensure(self.run.now() < deadline, || violation.0)?;
+            self.run.run_for(POLL)?;
+        }
+        self.await_full_isrs()
+    }
+
+    fn move_leader(&mut self, index: i32, node: usize) -> Result<(), Violation> {
+        let replicas = BROKERS.map(|step| (node + step) % BROKERS.len());
+        let request = requests::reassign(TOPIC, index as usize, &replicas);
+        self.request("no reassignment", 0, &request, |image| {
+            partition(image, index).is_some_and(|it| it.replicas[0] == node_id(node))
+        })?;
+        let request = requests::elect_preferred(TOPIC, index as usize);
+        self.request("no preferred leader", 2, &request, |image| {
+            leader(image, (TOPIC, index)) == Some(node)
+        })
+    }
+
+    fn configure(&mut self, key: &str, value: &str) -> Result<(), Violation> {
+        let request = alter(&[(Resource::topic(TOPIC), &[(key, value.to_owned())])]);
+        self.request("no config change", 1, &request, |image| {
+            image.config(&Resource::topic(TOPIC), key).is_some_and(|it| **it == *value)
+        })
+    }
+
+    /// Repeats a request until the metadata shows its effect.
+    fn request(
+        &mut self,
+        failure: &str,
+        version: i16,
+        request: &impl Request,
+        is_done: impl Fn(&Image) -> bool,
+    ) -> Result<(), Violation> {
+        let deadline = self.run.now() + DEADLINE;
+        while !is_done(&self.run.env.image()) {
+            ensure(self.run.now() < deadline, || self.describe(failure))?;
+            let broker = Target::Node(pick(&mut self.rng, &BROKERS));
+            self.run.workload.spawn(LatePipeline(Some(Pipeline::new(broker, version, request))));
+            self.run.run_until(POLL, |run| is_done(&run.env.image()))?;
+        }
+        Ok(())
+    }
+
+    fn await_writes(&mut self, batches: u64) -> Result<(), Violation> {
+        let goal = self.run.workload.ledger().counts.acknowledged + batches;
+        self.expect("not writable", |run| run.workload.ledger().counts.acknowledged >= goal)
+    }
+
+    fn await_full_isrs(&mut self) -> Result<(), Violation> {
+        self.expect("no full ISR", |run| {
+            let image = run.env.image();
+            PARTITIONS.filter_map(|it| partition(&image, it)).all(|it| it.isr.len() == 3)
+        })
+    }
+
+    fn expect(
+        &mut self,
+        failure: &str,
+        is_done: impl Fn(&DamageRun) -> bool,
+    ) -> Result<(), Violation> {
+        ensure(self.run.run_until(DEADLINE, is_done)?, || self.describe(failure))
+    }
+
+    fn describe(&self, failure: &str) -> String {
+        format!("{failure}: {}; clients: {}", self.leaders(), self.run.workload.describe_clients())
+    }
+
+    fn leaders(&self) -> String {
+        let image = self.run.env.image();
+        let states = PARTITIONS.filter_map(|it| partition(&image, it)).map(|it| {
+            let [isr, elr] = [&it.isr, &it.elr].map(|ids| metadata::ids_of(ids));
+            format!("leader {} ISR {isr:?} ELR {elr:?}", it.leader)
+        });
+        Vec::from_iter(states).join(", ")
+    }
+
+    /// Adds a step to the trace, and to the output of `--log`.
+    fn note(&mut self, step: &str) {
+        let text = format!("step {step}: {}", self.leaders());
+        tracing::info!("{text}");
+        self.run.env.world.note(format_args!("{text}"), &[]);
+    }
+}
+
+fn partition(image: &Image, index: i32) -> Option<&Partition> {
+    Some(image.topic_by_name(TOPIC)?.partition(PartitionIndex(index))?)
+}
