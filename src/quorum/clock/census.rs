@@ -3,7 +3,8 @@
 use base::{AnchoredClock, CompactSort, Duration, Instant, NodeId, Now, SortedMap};
 use protocol::clocks::{ClockReport, ClockSkew};
 
-use super::{NOISE_MS, SKEW_MS_MAX, Verdict};
+use super::timekeeper::PROBATION;
+use super::{NOISE_MS, PLAUSIBLE_MS_MIN, SKEW_MS_MAX, Verdict};
 
 /// Further nodes get the verdict, but have no part in it.
 const NODES_MAX: usize = 4_096;
@@ -13,8 +14,6 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node must repeat a report that looks delayed. Delayed ones arrive in a burst.
 const REPETITION_TIME: Duration = Duration::from_secs(2);
-/// The start of 2020. An earlier clock was never set, and nothing would ever expire by it.
-const PLAUSIBLE_MS_MIN: i64 = 1_577_836_800_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
@@ -31,11 +30,18 @@ pub(super) struct Census {
     nodes: SortedMap<NodeId, (Instant, Option<Sample>)>,
     verdict: Verdict,
     recount_at: Instant,
+    /// Since when there has been no second clock, although the cluster has other nodes.
+    pending_since: Option<Instant>,
 }
 
 impl Census {
     pub(super) fn new() -> Self {
-        Self { nodes: SortedMap::new(), verdict: Verdict::Pending, recount_at: Instant::ZERO }
+        Self {
+            nodes: SortedMap::new(),
+            verdict: Verdict::Pending,
+            recount_at: Instant::ZERO,
+            pending_since: None,
+        }
     }
 
     /// `majority` is the last one that this node knows of.
@@ -76,6 +82,11 @@ impl Census {
             self.recount_at = now + RECOUNT_INTERVAL;
             self.nodes.retain(|_, (heard_at, _)| now.since(*heard_at) <= REPORT_LIFETIME);
             self.verdict = self.recount(now, members);
+            let is_pending = self.verdict == Verdict::Pending;
+            self.pending_since = is_pending.then(|| self.pending_since.unwrap_or(now));
+            if self.pending_since.is_some_and(|at| now.since(at) >= PROBATION) {
+                self.verdict = Verdict::Alone;
+            }
         }
         self.verdict
     }
@@ -103,11 +114,13 @@ impl Census {
         samples.compact_sort_by_key(|it| it.clock);
         // The clocks that have not moved since the last majority break a tie.
         let confirmed = || Vec::from_iter(samples.iter().copied().filter(|it| it.is_confirmed));
-        if let Some(clock) = majority(&samples).or_else(|| majority(&confirmed())) {
-            return Verdict::Majority(clock);
-        }
         let plausible = samples.iter().find(|it| it.clock.read_ms(now) >= PLAUSIBLE_MS_MIN);
-        Verdict::Split(plausible.unwrap_or(&samples[0]).clock)
+        let earliest = plausible.unwrap_or(&samples[0]).clock;
+        // Clocks that were never set can agree with each other, but outvote nobody.
+        let counts = |it: &AnchoredClock| *it >= earliest;
+        let agreed =
+            majority(&samples).filter(counts).or_else(|| majority(&confirmed()).filter(counts));
+        agreed.map_or(Verdict::Split(earliest), Verdict::Majority)
     }
 
     fn samples(&self) -> impl Iterator<Item = (NodeId, Sample)> {

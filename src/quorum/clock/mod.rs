@@ -22,6 +22,8 @@ use timekeeper::Timekeeper;
 const SKEW_MS_MAX: u64 = 30_000;
 /// Two measurements of one clock can differ by this much.
 const NOISE_MS: u64 = 1_000;
+/// The start of 2020. An earlier clock was never set, and nothing would ever expire by it.
+const PLAUSIBLE_MS_MIN: i64 = 1_577_836_800_000;
 
 pub(crate) type Verdict = ClockVerdict<AnchoredClock>;
 

@@ -43,6 +43,8 @@ fn the_verdict_follows_the_majority_and_then_the_confirmed_clocks() {
         (&[new(DAY), new(DAY), confirmed(0), confirmed(0)], Majority(0), &[0, 1]),
         (&[new(31), new(0)], Split(0), &[0]),
         (&[new(0), new(-START)], Split(0), &[1]),
+        (&[new(0), new(-START), new(-START)], Split(0), &[1, 2]),
+        (&[confirmed(0), new(-START), new(-START)], Majority(0), &[1, 2]),
     ] {
         let mut census = Census::new();
         assert_eq!(count(&mut census, 0, reports), verdict, "{reports:?}");
@@ -56,6 +58,7 @@ fn late_reports_and_responses_and_silent_nodes_decide_nothing() {
     assert_eq!(count(census, 0, &reports), Pending);
     assert_eq!(count(census, 2, &reports), Majority(-60), "they were repeated");
     assert_eq!(count(census, 13, &reports[..1]), Pending);
+    assert_eq!(count(census, 613, &reports[..1]), Alone, "the others stay away");
     let after = |at| received(Majority(START * 1_000), Instant::ZERO, reading(at, 0).mono);
     assert_eq!([after(10), after(11)], [Majority(clock(0)), Pending]);
 }
@@ -77,13 +80,13 @@ fn check(steps: &[(i64, i64, ClockVerdict, i64, Option<i64>)]) {
 
 #[test]
 fn an_outvoted_clock_is_not_used_even_without_further_verdicts() {
-    for skew in [DAY, -DAY] {
+    for (skew, expiry) in [(DAY, 0), (-DAY, -DAY), (-START, 0)] {
         check(&[
             (0, 0, Majority(0), 0, Some(0)),
             (1, skew, Pending, 0, None),
             (600, skew, Majority(0), 0, None),
-            (601, skew, Pending, 0, Some(0)),
-            (9_000, skew, Alone, 0, Some(0)),
+            (601, skew, Pending, 0, Some(expiry)),
+            (9_000, skew, Alone, 0, Some(expiry)),
             (9_001, 5, Alone, 5, Some(5)),
         ]);
     }
@@ -114,6 +117,7 @@ fn expiry_follows_an_undisputed_jump_once_it_has_lasted() {
 fn without_a_majority_expiry_resumes_by_the_earliest_clock() {
     check(&[
         (0, DAY, Split(0), DAY, None),
+        (1, DAY, Alone, DAY, None),
         (600, DAY, Split(0), DAY, Some(0)),
         (601, 0, Majority(0), 0, Some(0)),
     ]);

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | none yet | its own | pauses |
 //! | alone, or a majority that agrees | its own | continues |
-//! | a majority that disagrees | the majority's | pauses |
+//! | a majority that disagrees | the majority's | pauses, and then needs its own clock too |
 //! | split | the one that it used before | pauses, and then needs the earliest clock too |
 //!
 //! A pause ends after [`PROBATION`], so that no disk fills for good. When the time in use jumps,
@@ -13,7 +13,7 @@
 use base::{AnchoredClock, ClusterTime, Duration, ExpiryGuard, Instant, Now};
 use protocol::clocks::ClockReport;
 
-use super::{NOISE_MS, SKEW_MS_MAX, Verdict};
+use super::{NOISE_MS, PLAUSIBLE_MS_MIN, SKEW_MS_MAX, Verdict};
 
 /// Twice the default of `log.retention.check.interval.ms`.
 pub(super) const PROBATION: Duration = Duration::from_secs(600);
@@ -90,7 +90,7 @@ impl Timekeeper {
 
     pub(super) fn on_verdict(&mut self, verdict: Verdict) {
         let is_still_outvoted = self.judged.is_within(SKEW_MS_MAX, self.own_clock())
-            && self.majority().is_some_and(|it| !it.is_within(SKEW_MS_MAX, self.judged));
+            && self.skew_ms().unsigned_abs() > SKEW_MS_MAX;
         self.verdict = match (self.verdict, verdict) {
             (_, Verdict::Pending) => return,
             // A failover to a controller that compares no clocks does not make this one right.
@@ -126,6 +126,13 @@ impl Timekeeper {
             (Verdict::Pending, _) => ExpiryGuard::Paused,
             (Verdict::Split(second), _) | (_, Some((second, _))) => {
                 ExpiryGuard::SecondClock(second)
+            }
+            // The majority may share a faulty time source.
+            _ if own < clock && self.own.wall_ms >= PLAUSIBLE_MS_MIN => {
+                ExpiryGuard::SecondClock(match self.time.expiry {
+                    ExpiryGuard::SecondClock(old) => steady(Some(old), own),
+                    _ => own,
+                })
             }
             _ => ExpiryGuard::Off,
         };
