@@ -149,7 +149,10 @@ fn a_client_listener_refuses_a_renewal_that_clients_would_reject() {
         key_store(&identity("node old", Some(signer), edits)) + &chain
     };
     let (good, outdated) = (store(&issuer, &[], &[&issuer]), store(&expired, &[], &[&expired]));
+    let lower = identity("lower", Some(&issuer), &[CA]);
+    let long = store(&lower, &[], &[&lower, &issuer]);
     for (case, old, new, is_installed) in [
+        ("no cross-signed root", &long, store(&lower, &[], &[&lower]), true),
         ("another issuer", &good, store(&next, &[], &[&next, &node.ca]), true),
         ("no intermediate", &good, store(&node.ca, &[], &[]), true),
         ("a needless expired issuer", &good, store(&issuer, &[], &[&issuer, &expired]), true),

@@ -16,9 +16,9 @@ pub(crate) fn check(old: &Identity, new: &Identity, java: &SystemProperties) -> 
     }
     let Ok(old_path) = valid_path(old, java) else { return Ok(()) };
     let path = valid_path(new, java)?;
-    let last = path.last().unwrap_or(&new.leaf);
-    let mut intermediates = old_path.iter().filter(|it| !it.is_signed_by(it));
-    match intermediates.find(|it| last.is_signed_by(it) && !last.is_signed_by(last)) {
+    // A certificate further up may be a cross-signed root, which clients can do without.
+    let intermediate = old_path.first().filter(|it| !it.is_signed_by(it));
+    match intermediate.filter(|it| path.is_empty() && new.leaf.is_signed_by(it)) {
         Some(issuer) => Err(format!("the chain of {} no longer includes {issuer}", new.leaf)),
         None => Ok(()),
     }
