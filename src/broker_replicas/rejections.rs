@@ -76,6 +76,8 @@ struct Rejection {
     /// The sequence after the batch that was rejected last.
     next: i32,
     is_retriable: bool,
+    /// Whether the batch at `first` has had its one retry for a gap.
+    had_gap: bool,
 }
 
 impl<S, P> Default for Rejections<S, P> {
@@ -97,13 +99,19 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
         let key = (at.0, at.1, batch.producer_id);
         let has_room = self.entries.len() < self.limit;
         let BatchSequence { epoch, first, next, .. } = batch;
-        let new =
-            Rejection { epoch, first, rejected_at: now, next, is_retriable: error.is_retriable() };
+        let new = Rejection {
+            epoch,
+            first,
+            rejected_at: now,
+            next,
+            is_retriable: error.is_retriable(),
+            had_gap: false,
+        };
         match self.entries.get_mut(&key) {
             // A fenced producer must not displace its successor.
             Some(old) if old.epoch > epoch => {}
             Some(old) if old.blocks(now, batch) => old.next = next,
-            Some(old) => *old = new,
+            Some(old) => *old = Rejection { had_gap: old.had_gap && old.is_of(batch), ..new },
             None if has_room => drop(self.entries.insert(key, new)),
             None => drop(self.overflowed.entry(at.0).or_insert(now + BLOCK_TIME)),
         }
@@ -128,18 +136,18 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     /// The result of a batch that skips sequences after `last`, if the producer may still resend
     /// those. One that resends this batch instead has shown that it will not.
     pub(crate) fn check_gap(
-        &self,
+        &mut self,
+        now: Instant,
         at: (S, P),
         batch: BatchSequence,
         last: i32,
     ) -> Option<Appended> {
-        let is_first_attempt = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
-            Some(it) => {
-                it.epoch < batch.epoch || (it.epoch == batch.epoch && it.first != batch.first)
-            }
-            None => self.entries.len() < self.limit,
-        };
-        (is_first_attempt && is_later(batch.first, last)).then(|| {
+        if !is_later(batch.first, last) {
+            return None;
+        }
+        self.record(now, at, batch, ErrorCode::NOT_ENOUGH_REPLICAS);
+        let entry = self.entries.get_mut(&(at.0, at.1, batch.producer_id))?;
+        (entry.is_of(batch) && !std::mem::replace(&mut entry.had_gap, true)).then(|| {
             let message =
                 "an earlier batch of this producer has not reached this leader".to_owned();
             Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message))
@@ -182,6 +190,10 @@ impl Rejection {
         self.epoch == batch.epoch
             && is_later(batch.first, self.first)
             && now < self.rejected_at + BLOCK_TIME
+    }
+
+    fn is_of(&self, batch: BatchSequence) -> bool {
+        (self.epoch, self.first) == (batch.epoch, batch.first)
     }
 
     /// Whether the batch directly follows the one that was rejected last.
@@ -229,6 +241,15 @@ mod tests {
             assert_eq!(results, [RETRY, RETRY, RETRY, None, None], "from {first}");
             assert!(table.is_empty());
         }
+    }
+
+    #[test]
+    fn a_gap_gets_one_retry_even_after_another_rejection() {
+        let (mut table, now, late) = (Rejections::default(), Instant::ZERO, batch(1, 0, 8));
+        table.record(now, (0, ()), late, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(table.check_gap(now, (0, ()), late, 3).map(|it| it.error), RETRY);
+        table.record(now, (0, ()), late, ErrorCode::NOT_ENOUGH_REPLICAS);
+        assert!(table.check_gap(now, (0, ()), late, 3).is_none());
     }
 
     #[test]

@@ -356,7 +356,8 @@ fn try_append(
         {
             rejections.clear(now.mono, (log.key(), ()), batch);
         }
-    } else if let Some(rejection) = gap_after_election(&partitions[token], log, rejections, header)
+    } else if let Some(rejection) =
+        gap_after_election(now.mono, &partitions[token], log, rejections, header)
     {
         return Ok(PartState::Done(rejection));
     }
@@ -383,15 +384,16 @@ fn overtaking(
 /// librdkafka can send a batch to a new leader before it resends those that the old one refused.
 #[cold]
 fn gap_after_election(
+    now: Instant,
     partition: &Partition,
     log: &ManagedLog,
-    rejections: &Rejections<PartitionKey>,
+    rejections: &mut Rejections<PartitionKey>,
     header: &BatchHeader,
 ) -> Option<Appended> {
     let may_have_moved = partition.is_replicated() && partition.leader_epoch().0 > 0;
     match log.check_producer(header) {
         Err(ProducerError::OutOfOrderSequence { last, .. }) if may_have_moved => {
-            rejections.check_gap((log.key(), ()), BatchSequence::of(header)?, last)
+            rejections.check_gap(now, (log.key(), ()), BatchSequence::of(header)?, last)
         }
         _ => None,
     }
