@@ -33,7 +33,7 @@ pub use machine::{BUSY_SAMPLE_INTERVAL, Machine};
 pub use remote::{
     DOWNLOADS_PER_READ, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
     RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
-    RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
+    RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX, UploadCheck,
 };
 pub use schedule::{ColdReads, DiskSample, IoRates, IoSample};
 pub use short_reads::{ExpectedRead, ListedSizes, ReadRetries};

@@ -94,6 +94,8 @@ pub struct SegmentUpload {
     pub description: SegmentDescription,
     /// The record batches.
     pub log: Part,
+    /// Sees each byte of `log` once, in order. A refusal fails the copy as corrupt.
+    pub check: Option<Arc<dyn UploadCheck>>,
     /// The content of `.index`.
     pub offset_index: Part,
     /// The content of `.timeindex`.
@@ -104,6 +106,12 @@ pub struct SegmentUpload {
     pub leader_epochs: Part,
     /// The content of `.txnindex`, if the segment has one.
     pub transaction_index: Option<Part>,
+}
+
+/// Validates a log while its upload reads it, which saves a second read of the disk.
+pub trait UploadCheck: std::fmt::Debug + Send + Sync {
+    /// Whether the log is valid up to the end of its next bytes.
+    fn accepts(&self, bytes: &[u8]) -> bool;
 }
 
 /// The segment's metadata as its manifest repeats it, so that the store describes itself.
@@ -191,7 +199,7 @@ impl RemoteError {
 pub enum RemoteErrorKind {
     /// An object or the local file of a copy is missing.
     NotFound,
-    /// An object is malformed, too short, or fails authentication.
+    /// An object is malformed, too short, or fails authentication, or a copy fails its check.
     Corrupt,
     /// The store refused the credentials, or the key of an encrypted segment is not configured.
     Denied,

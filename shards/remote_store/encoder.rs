@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::ops::Range;
 
-use io_api::{RemoteIndex, RemoteResult, SegmentUpload};
+use io_api::{RemoteError, RemoteErrorKind, RemoteIndex, RemoteResult, SegmentUpload, UploadCheck};
 use remote_format::{ChunkIndex, SEAL_BYTES};
 use ring::aead::NONCE_LEN;
 use zstd::bulk::Compressor;
@@ -56,6 +56,7 @@ pub(crate) struct PlainLog<'a> {
     pub(crate) reader: &'a mut dyn Read,
     pub(crate) left: usize,
     pub(crate) gate: Gate<'a>,
+    pub(crate) check: Option<&'a dyn UploadCheck>,
 }
 
 impl Content for PlainLog<'_> {
@@ -68,6 +69,10 @@ impl Content for PlainLog<'_> {
         for block in buffer[..length].chunks_mut(READ_BYTES_MAX) {
             (self.gate)(block.len())?;
             self.reader.read_exact(block).map_err(source::error)?;
+            if self.check.is_some_and(|check| !check.accepts(block)) {
+                let message = "the local segment has an invalid batch";
+                return Err(RemoteError::new(RemoteErrorKind::Corrupt, message));
+            }
         }
         self.left -= length;
         Ok(length)

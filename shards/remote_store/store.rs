@@ -253,7 +253,8 @@ impl Store {
             proceed()
         };
         let reader = &mut header.as_slice().chain(log);
-        let mut log = PlainLog { reader, left: size as usize, gate: &gate };
+        let mut log =
+            PlainLog { reader, left: size as usize, gate: &gate, check: upload.check.as_deref() };
         if compresses || key.is_some() {
             let mut log = ChunkedLog::new(log, chunks, key.as_ref(), compresses)?;
             put(LOG, &mut log)?;

@@ -182,6 +182,9 @@ impl ObjectStore {
                 .ok_or_else(|| RemoteError::new(RemoteErrorKind::NotFound, "no such local file")),
         };
         let mut objects = Objects { log: read(upload.log)?, indexes: BTreeMap::new() };
+        if upload.check.is_some_and(|check| !check.accepts(&objects.log)) {
+            return Err(RemoteError::new(RemoteErrorKind::Corrupt, "invalid local file"));
+        }
         let indexes = [
             (RemoteIndex::Offset, upload.offset_index),
             (RemoteIndex::Time, upload.time_index),

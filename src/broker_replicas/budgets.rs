@@ -17,6 +17,8 @@ pub(crate) use logs::{DiskBudgets, LogBudgets, Slots};
 
 /// Makes up for late timers, without a burst that would delay appends.
 const MOVE_SAVINGS: Duration = Duration::from_millis(10);
+/// Each repair needs the space of a segment, and they share one rate.
+const REWRITES_MAX: usize = 4;
 
 /// Partitions in all share sessions. They need not exist, so nothing else bounds them.
 const SHARE_SESSION_PARTITIONS_MAX: usize = 1 << 22;
@@ -67,6 +69,8 @@ pub struct Budgets {
     pub(crate) scrub: SharedRate,
     /// Other checks and repairs, which get what one cold reader is guaranteed.
     pub(crate) repairs: SharedRate,
+    /// The segments that are being repaired.
+    pub(crate) rewrites: SharedMemory,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions: FetchCache,
     /// Partitions in the sessions that the broker keeps for consumers without one.
@@ -113,6 +117,7 @@ impl Budgets {
             follower_throttle: SharedRate::default(),
             directory_moves: SharedRate::new(Burst::Saved(MOVE_SAVINGS)),
             scrub: fixed_rate(settings.corelane_log_scrub_rate),
+            rewrites: SharedMemory::new(REWRITES_MAX),
             repairs: fixed_rate(settings.corelane_cold_read_min_rate),
             remote_tasks: remote_tasks(resources),
             remote_reads: remote_reads(resources).with_windows(windows.clone()),

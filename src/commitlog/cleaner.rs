@@ -5,6 +5,7 @@
 //! A round also installs the replacement of a damaged segment, which `patch` writes.
 
 mod budget;
+mod earlier;
 mod filter;
 mod key;
 mod offset_map;
@@ -226,18 +227,20 @@ impl Cleaner {
     }
 
     pub(crate) fn is_repairing(&self) -> bool {
-        self.round.as_ref().is_some_and(|round| round.is_repair())
+        self.repaired_segment().is_some()
+    }
+
+    pub(crate) fn repaired_segment(&self) -> Option<Offset> {
+        self.round.as_ref()?.repaired_segment()
     }
 
     pub(crate) fn waiting_patch(&self) -> Option<&Patch> {
         self.round.as_ref()?.waiting_patch()
     }
 
-    /// [`Self::advance`] must follow.
-    pub(crate) fn supply(&mut self, cx: &CleanerContext<'_>, batches: CopiedBatches) {
-        if let Some(patch) = self.round.as_mut().and_then(|round| round.patch_mut()) {
-            patch.supply(cx, batches, self.first_dirty.is_some());
-        }
+    /// [`Self::advance`] must follow a change.
+    pub(crate) fn patch_mut(&mut self) -> Option<&mut Patch> {
+        self.round.as_mut()?.patch_mut()
     }
 
     /// Takes an outcome of the round. [`Self::advance`] follows, unless the log fails.

@@ -25,7 +25,7 @@ pub(crate) struct Damage {
     pub(crate) kind: DamageKind,
     /// The segment is intact below this offset.
     pub(crate) from: Offset,
-    /// Whether a repair has failed. Corruption then no longer delays compaction and uploads.
+    /// Whether no replica can repair it. Corruption then no longer delays compaction and uploads.
     pub(crate) has_failed: bool,
     /// Whether the damage has prevented the check for a gap after the segment.
     pub(crate) is_end_unchecked: bool,

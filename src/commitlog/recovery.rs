@@ -6,6 +6,7 @@
 //! `docs/contributing/log_recovery.md` lists the cases.
 
 mod completion;
+mod discarded;
 mod gap;
 mod indexes;
 mod listing;
@@ -42,6 +43,7 @@ use crate::recovery_case::{Case, Cases};
 use crate::restart::RestartPoint;
 use crate::scan::{Invalid, Scanner};
 use crate::segment::{Segment, SegmentFiles};
+use crate::set_aside::{SetAsideFiles, Transfer};
 use crate::step::{LogStep, Step};
 
 use indexes::IndexStage;
@@ -103,6 +105,8 @@ pub(crate) struct Recovery {
     /// What a log without segments continues from.
     restart: Option<Box<RestartPoint>>,
     found: Checkpoints,
+    /// Where discarded batches are kept, and the checkpointed high watermark.
+    set_aside: Option<(SetAsideFiles, Offset)>,
     waits_for_space: bool,
     in_flight: usize,
     sizes: ListedSizes,
@@ -169,6 +173,8 @@ enum Stage {
     Rewriting(Box<Walk>, RewriteStage),
     /// A gap follows this segment, whose `.timeindex` is being read.
     CheckingGap(Box<Walk>),
+    /// The log ends in this segment, and some of the rest is being kept.
+    SettingAside(Box<Walk>, Box<Transfer>),
     /// The log ends in this segment, and the later ones are renamed to `.deleted`.
     DeletingLaterSegments {
         walk: Box<Walk>,
@@ -215,7 +221,8 @@ impl Recovery {
     /// Starts over if the disk was full. The log's retry timer also fires for other reasons.
     pub(crate) fn retry(&mut self, out: &mut Out) {
         if self.is_stalled() {
-            *self = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
+            let fresh = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
+            *self = Self { set_aside: self.set_aside.take(), ..fresh };
         }
     }
 
@@ -259,6 +266,7 @@ impl Recovery {
             mode,
             restart,
             found,
+            set_aside: None,
             waits_for_space: false,
             in_flight: 1,
             sizes: ListedSizes::default(),
@@ -452,6 +460,9 @@ impl Recovery {
                     self.stage = Stage::DeletingLaterSegments { walk, outstanding: 1, syncs: true };
                 }
             }
+            Stage::SettingAside(walk, it) => {
+                return self.on_transfer(now, (walk, it), outcome, out);
+            }
             Stage::Finishing { outstanding } => {
                 done_or_missing(outcome)?;
                 if outstanding > 1 {
@@ -608,6 +619,7 @@ impl Recovery {
             invalid: None,
             is_index_refused: false,
             rewritten: None,
+            offered: None,
             follows,
         })
     }
@@ -665,9 +677,13 @@ impl Recovery {
     fn delete_later_segments(
         &mut self,
         now: Now,
-        walk: Box<Walk>,
+        mut walk: Box<Walk>,
         out: &mut Out,
     ) -> IoResult<Progress> {
+        if let Some(transfer) = self.start_transfer(now, &mut walk, out) {
+            self.stage = Stage::SettingAside(walk, Box::new(transfer));
+            return Ok(Progress::Pending);
+        }
         let Some(files) = self.waiting.pop_back() else {
             return self.on_segment(now, *walk, out);
         };

@@ -3,10 +3,11 @@
 //! A check holds up no operation of its log. Its result is ignored if the segment has changed.
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
-use base::{LeaderEpoch, Offset};
+use base::{LeaderEpoch, Locked, Offset};
 use bytes::Bytes;
-use io_api::{FileRef, FileSlice, IoErrorKind, IoResult, Tuning};
+use io_api::{FileRef, FileSlice, IoErrorKind, IoResult, Tuning, UploadCheck};
 
 use crate::index::OFFSET_ENTRY_BYTES;
 use crate::names;
@@ -55,6 +56,16 @@ pub(crate) enum Fault {
     Unreadable(String),
 }
 
+/// A check that an upload feeds from its own reads. Only that thread takes the lock.
+#[derive(Debug)]
+struct SharedCheck(Locked<SegmentCheck>);
+
+impl UploadCheck for SharedCheck {
+    fn accepts(&self, bytes: &[u8]) -> bool {
+        bytes.is_empty() || self.0.with(|check| check.scan(bytes))
+    }
+}
+
 impl SegmentCheck {
     pub(crate) fn new(
         segments: &Segments,
@@ -86,6 +97,15 @@ impl SegmentCheck {
             scanner: Scanner::checking(0, bytes.into(), tuning),
             tuning,
         }
+    }
+
+    pub(crate) fn for_upload(self) -> Arc<dyn UploadCheck> {
+        Arc::new(SharedCheck(Locked::new(self)))
+    }
+
+    /// Whether it has found nothing wrong so far.
+    pub fn is_clean(&self) -> bool {
+        self.fault.is_none()
     }
 
     /// The base offset of the segment.

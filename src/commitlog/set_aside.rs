@@ -5,12 +5,12 @@ mod transfer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{Locked, Offset, SortedMap, TopicPartition};
+use base::{Locked, SortedMap, TopicPartition};
 use io_api::DirectoryEntry;
 
 use crate::names;
 
-pub(crate) use transfer::{Piece, Transfer};
+pub(crate) use transfer::{Origin, Piece, Transfer};
 
 /// The limit on the files of one log directory, including empty ones.
 const FILES_MAX: usize = 1 << 14;
@@ -20,8 +20,6 @@ const FILES_MAX: usize = 1 << 14;
 pub struct SetAsideFile {
     /// Its name.
     pub name: Arc<str>,
-    /// The wall time of the truncation.
-    pub created_ms: i64,
     /// Its size.
     pub bytes: u64,
 }
@@ -29,9 +27,8 @@ pub struct SetAsideFile {
 impl SetAsideFile {
     /// `None` for any other entry of a log directory.
     pub fn parse(entry: &DirectoryEntry) -> Option<Self> {
-        let created_ms =
-            names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
-        Some(Self { name: entry.name.as_str().into(), created_ms, bytes: entry.length })
+        names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
+        Some(Self { name: entry.name.as_str().into(), bytes: entry.length })
     }
 }
 
@@ -55,6 +52,9 @@ struct Charges {
     files: SortedMap<Arc<str>, u64>,
     committed_files: u64,
     bytes: u64,
+    /// The space that copies may take, once that is measured, and the size of the running ones.
+    room: Option<u64>,
+    copying: u64,
     /// See [`SetAsideFiles::take_new`].
     new: Vec<SetAsideFile>,
 }
@@ -101,6 +101,11 @@ impl SetAsideFiles {
         self.state.with(|it| it.directories.entry(directory.into()).or_default().set(name, bytes));
     }
 
+    /// Records how much can be copied into a log directory before it refuses other writes.
+    pub fn set_room(&self, directory: &Path, room: Option<u64>) {
+        self.state.with(|it| it.directories.entry(directory.into()).or_default().room = room);
+    }
+
     /// The files that logs have stopped writing since the last call. They may be shorter than
     /// planned, or missing.
     pub fn take_new(&self, directory: &Path) -> Vec<SetAsideFile> {
@@ -108,35 +113,40 @@ impl SetAsideFiles {
         self.state.with(|state| state.directories.get_mut(directory).map(take)).unwrap_or_default()
     }
 
-    /// Reserves an unused name, with `bytes` if they fit and otherwise with none.
+    /// Reserves an unused name, with the bytes of `piece` if they fit and otherwise with none.
     fn reserve(
         &self,
         directory: &Path,
-        (partition, base): (&TopicPartition, Offset),
+        partition: &TopicPartition,
+        piece: &Piece,
         now_ms: i64,
-        bytes: u64,
     ) -> Option<Reservation> {
+        let (base, bytes) = (piece.base, piece.range.len() as u64);
+        let mut copied = if piece.is_movable { 0 } else { bytes };
         let suffix =
             if self.is_unconfirmed { names::UNCONFIRMED_SUFFIX } else { names::SET_ASIDE_SUFFIX };
         let file = self.state.with(|state| {
             let needed =
                 state.directories.values().map(|it| it.bytes).fold(bytes, u64::saturating_add);
-            let bytes = if needed <= self.bytes_max { bytes } else { 0 };
             let charges = state.directories.entry(directory.into()).or_default();
+            let has_room =
+                charges.room.is_none_or(|it| copied <= it.saturating_sub(charges.copying));
+            let needed = if has_room { needed } else { u64::MAX };
+            let bytes = if needed <= self.bytes_max { bytes } else { 0 };
             let is_half_used = needed > self.bytes_max / 2 || charges.files.len() >= FILES_MAX / 2;
             if charges.files.len() >= FILES_MAX || (self.is_unconfirmed && is_half_used) {
                 return None;
             }
-            let (name, created_ms) = (now_ms..i64::MAX)
-                .map(|ms| {
-                    (Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)), ms)
-                })
-                .find(|(name, _)| !charges.files.contains_key(name))?;
+            let name = (now_ms..i64::MAX)
+                .map(|ms| Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)))
+                .find(|name| !charges.files.contains_key(name))?;
             charges.set(&name, Some(bytes));
+            copied = copied.min(bytes);
+            charges.copying += copied;
             state.reservations += 1;
-            Some(SetAsideFile { name, created_ms, bytes })
+            Some(SetAsideFile { name, bytes })
         })?;
-        Some(Reservation { files: self.clone(), directory: directory.into(), file })
+        Some(Reservation { files: self.clone(), directory: directory.into(), file, copied })
     }
 }
 
@@ -146,6 +156,8 @@ struct Reservation {
     files: SetAsideFiles,
     directory: PathBuf,
     file: SetAsideFile,
+    /// The free space that it takes.
+    copied: u64,
 }
 
 impl Reservation {
@@ -159,12 +171,10 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         self.files.state.with(|state| {
             state.reservations -= 1;
-            state
-                .directories
-                .entry(self.directory.clone())
-                .or_default()
-                .new
-                .push(self.file.clone());
+            let charges = state.directories.entry(self.directory.clone()).or_default();
+            charges.copying -= self.copied;
+            charges.room = charges.room.map(|it| it.saturating_sub(self.copied));
+            charges.new.push(self.file.clone());
         });
     }
 }

@@ -73,8 +73,8 @@ impl UploadLoader {
         ready.map(|(_, snapshot)| snapshot)
     }
 
-    /// Reads the batch headers of the segment at `index`, unless another load has to end first. A
-    /// wrong CRC must not prevent its copy, for which all later copies and retention wait.
+    /// Reads the batch headers of the segment at `index`, unless another load has to end first. The
+    /// upload itself validates the CRCs.
     pub(crate) fn check(&mut self, segments: &Segments, index: usize, out: &mut LogEffects) {
         if self.is_idle() {
             let scanner = Scanner::headers(0, u64::from(segments[index].bytes), segments.tuning());

@@ -34,6 +34,9 @@ pub trait TieringHost {
     /// The closed segment that contains `offset`.
     fn closed_segment(&mut self, key: Key, offset: Offset) -> Candidate;
 
+    /// Has the local segment with `offset` checked, and repaired if it is damaged.
+    fn suspect(&mut self, key: Key, offset: Offset);
+
     /// Whether the epochs of the local segment with `offset` were compared with its batches.
     fn has_checked_epochs(&self, key: Key, offset: Offset) -> bool;
     /// Compares that segment's epochs with its batches, and repairs the replica's lineage. The

@@ -395,6 +395,13 @@ impl CopyTask {
         token: Token,
         result: RemoteResult<RemoteOutcome>,
     ) -> Option<Outcome> {
+        let kind = result.as_ref().err().map(|it| it.kind);
+        if matches!(kind, Some(RemoteErrorKind::Corrupt | RemoteErrorKind::NotFound)) {
+            host.suspect(
+                (self.segment.topic_id, self.segment.partition),
+                self.segment.start_offset,
+            );
+        }
         let custom_metadata = match result {
             Ok(RemoteOutcome::Copied { custom_metadata }) => custom_metadata,
             Ok(other) => base::unexpected(&other),

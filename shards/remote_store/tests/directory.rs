@@ -142,3 +142,25 @@ fn a_deletion_removes_partial_files_but_fails_without_the_root() {
     fails(store.upload(&segment(1), &upload(&log(9))), Unavailable, "is not a directory");
     fails(store.read(&segment(1), 0, 1), Unavailable, "is not a directory");
 }
+
+#[test]
+fn a_copy_ends_at_the_first_bytes_that_its_check_refuses() {
+    #[derive(Debug)]
+    struct Prefix(base::Locked<Vec<u8>>);
+    impl io_api::UploadCheck for Prefix {
+        fn accepts(&self, bytes: &[u8]) -> bool {
+            self.0.with(|rest| rest.drain(..bytes.len().min(rest.len())).as_slice() == bytes)
+        }
+    }
+    for (accepted, error) in [(MIB, None), (MIB - 1, Some(io_api::RemoteErrorKind::Corrupt))] {
+        let (root, log) = (tempdir().unwrap(), log(MIB));
+        let check = std::sync::Arc::new(Prefix(base::Locked::new(log[..accepted].to_vec())));
+        let copy = Box::new(SegmentUpload { check: Some(check), ..upload(&log) });
+        let result =
+            store(&root, "").perform(&segment(1), &RemoteOperation::Copy(copy), &|| Ok(()));
+        assert_eq!(
+            (result.err().map(|it| it.kind), files(&root).is_empty()),
+            (error, error.is_some())
+        );
+    }
+}

@@ -68,6 +68,7 @@ fn log(size: usize) -> Bytes {
 fn upload(log: &Bytes) -> SegmentUpload {
     let part = |text: &'static str| Part::Bytes(text.into());
     SegmentUpload {
+        check: None,
         description: SegmentDescription {
             end_offset: Offset(99),
             max_timestamp_ms: 5,

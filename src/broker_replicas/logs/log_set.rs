@@ -182,6 +182,7 @@ impl LogSet {
                 self.logs.iter_mut().filter(|(_, log)| log.config().log.may_become_tiered)
             {
                 log.reconfigure(Arc::clone(log.config()), true);
+                log.hold_back_if_incomplete();
                 self.events.extend(log.needs_care().then_some((token, LogEvent::NeedsCare)));
             }
         }
@@ -270,6 +271,7 @@ impl LogSet {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
+        log.set_corrupt_aside(&cx.setup.budgets.set_aside);
         log.guard_expiry(cx.expiry_guard());
         log.share_cache_memory(&cx.setup.budgets.logs.caches);
         if log.is_opening_existing() {
@@ -371,7 +373,7 @@ impl LogSet {
     ) {
         self.run(cx, token, |log, now, effects, events| {
             log.on_file(now, step, outcome, effects, events);
-            if log.needs_care() {
+            if log.needs_care() && log.has_news() {
                 events.push(LogEvent::NeedsCare);
             }
         });
@@ -594,9 +596,7 @@ impl LogSet {
     }
 
     pub(super) fn count_damage(&mut self, token: Token) {
-        let is_damaged = self[token].is_damaged();
-        let was_counted = std::mem::replace(&mut self[token].is_damage_counted, is_damaged);
-        self.damages += u64::from(is_damaged && !was_counted);
+        self.damages += u64::from(self[token].report_condition());
     }
 
     pub(crate) fn damages(&self) -> u64 {

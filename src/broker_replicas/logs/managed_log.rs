@@ -4,7 +4,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Offset};
-use commitlog::{Case, Cases, Checkpoints, Durability, Log, LogEffects, LogState};
+use commitlog::{
+    Case, Cases, CheckReason, Checkpoints, Durability, Log, LogEffects, LogState, SetAsideFiles,
+};
 use protocol::replica_logs::Integrity;
 use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
 
@@ -64,8 +66,17 @@ pub struct ManagedLog {
     /// Committed records up to here were durable in this log, and were gone when it opened.
     lost_end: Option<Offset>,
     unconfirmed_end: Offset,
-    /// Whether its current damage is counted in the metrics.
-    pub(super) is_damage_counted: bool,
+    /// What the shard's checks, repairs and metrics were last told.
+    reported: Condition,
+    is_held_back: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Condition {
+    due_check: Option<(CheckReason, Offset)>,
+    is_damaged: bool,
+    has_damaged_segments: bool,
+    awaits_repair: bool,
 }
 
 /// The highest offsets that may be checkpointed while a truncation waits or runs.
@@ -131,7 +142,8 @@ impl ManagedLog {
             truncation: None,
             lost_end: None,
             unconfirmed_end: Offset(0),
-            is_damage_counted: false,
+            reported: Condition::default(),
+            is_held_back: false,
             stale_checkpoint: match stored {
                 StoredLog::Existing(found, high_watermark) => {
                     let compacted_end = found.first_dirty.unwrap_or_default();
@@ -262,6 +274,13 @@ impl ManagedLog {
         self.integrity
     }
 
+    /// Lets the recovery that has just begun keep what it cuts from a damaged log.
+    pub(super) fn set_corrupt_aside(&mut self, files: &SetAsideFiles) {
+        if let Some(StoredLog::Existing(_, high_watermark)) = self.stored {
+            self.log.set_corrupt_aside(files.clone(), high_watermark);
+        }
+    }
+
     /// Takes the findings of recovery, before [`Self::on_opened`]. A new log counts as lost.
     pub(super) fn judge_integrity(&mut self, cases: Cases) {
         let Some(StoredLog::Existing(found, high_watermark)) = self.stored else { return };
@@ -285,6 +304,7 @@ impl ManagedLog {
             }
             let durable = if found.clean_shutdown { committed } else { found.recovery_point };
             self.lost_end = Some(committed.min(durable)).filter(|it| *it > self.end_offset());
+            self.hold_back_if_incomplete();
         }
         let checkpointed = match self.stored.take() {
             Some(StoredLog::Existing(_, high_watermark)) => high_watermark,
@@ -364,7 +384,44 @@ impl ManagedLog {
 
     #[inline]
     pub(super) fn needs_care(&self) -> bool {
-        self.is_damaged() || self.has_due_checks() || self.is_damage_counted
+        self.is_damaged() || self.has_due_checks() || self.reported.is_damaged
+    }
+
+    /// Whether a file operation can have given the checks or a repair something to do.
+    #[cold]
+    pub(super) fn has_news(&self) -> bool {
+        self.is_repairing() || self.condition() != self.reported
+    }
+
+    /// Returns whether the log has become damaged since the last call.
+    pub(super) fn report_condition(&mut self) -> bool {
+        let was_damaged = self.reported.is_damaged;
+        self.reported = self.condition();
+        self.reported.is_damaged && !was_damaged
+    }
+
+    fn condition(&self) -> Condition {
+        Condition {
+            due_check: self.due_check(),
+            is_damaged: self.is_damaged(),
+            has_damaged_segments: self.has_damaged_segments(),
+            awaits_repair: self.awaits_repair(),
+        }
+    }
+
+    /// Whether it restores missing segments before it fetches, so that it cannot be elected.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.is_held_back
+    }
+
+    /// Only a log that has not fetched yet may be held back, or the high watermark waits for it.
+    pub(super) fn hold_back_if_incomplete(&mut self) {
+        self.is_held_back = self.lacks_segments();
+    }
+
+    /// Returns whether it was held back.
+    pub(crate) fn allow_fetching(&mut self) -> bool {
+        std::mem::take(&mut self.is_held_back)
     }
 }
 

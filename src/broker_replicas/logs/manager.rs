@@ -251,6 +251,13 @@ impl LogManager {
         is_repairing
     }
 
+    /// Lets a follower fetch, although segments may still be missing.
+    pub(crate) fn allow_fetching(&mut self, token: Token) {
+        if self.logs[token].allow_fetching() {
+            self.events.push(ReplicaEvent::FollowerChanged(self.logs[token].key()));
+        }
+    }
+
     fn start_truncation(&mut self, cx: &mut Context<'_>, truncation: Truncation) {
         let Truncation { token, offset, .. } = truncation;
         // A future replica would keep the truncated records.
@@ -689,6 +696,9 @@ impl LogManager {
 
     fn on_care_needed(&mut self, token: Token) -> Option<LogUpdate> {
         self.logs.count_damage(token);
+        if !self.logs[token].lacks_segments() {
+            self.allow_fetching(token);
+        }
         let log = &self.logs[token];
         self.events.push(ReplicaEvent::NeedsCare(log.key()));
         // An upload may have waited.

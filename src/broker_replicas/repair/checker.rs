@@ -1,6 +1,6 @@
 //! Runs the checks that are due, the most urgent first, and beside them the background scrub.
 
-use base::{Duration, Instant, Offset, Random, SharedRate, SortedSet, millis};
+use base::{Duration, Instant, Offset, Random, SharedRate, SortedMap, SortedSet, millis};
 use bytes::Bytes;
 use commitlog::{CheckReason, SegmentCheck};
 use io_api::{FileEffect, FileSlice, IoResult};
@@ -17,12 +17,16 @@ const READ_COST_MIN: u32 = 64 << 10;
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 /// The first pass leaves the disks to recovery and to replicas that catch up.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(600);
+/// A reader that keeps failing for another reason has its segment checked only this often.
+const SUSPICION_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Checker {
     due: SortedSet<(CheckReason, PartitionKey)>,
     /// Logs that could not start their checks. They return when no other is due.
     postponed: SortedSet<(CheckReason, PartitionKey)>,
+    /// The suspected segments that were intact, and until when that holds.
+    cleared: SortedMap<(PartitionKey, Offset), Instant>,
     urgent: Reader,
     scrub: Reader,
     /// The rest of the scrub's pass, last first, each with the offset from which it continues.
@@ -53,6 +57,7 @@ impl Checker {
         Self {
             due: SortedSet::new(),
             postponed: SortedSet::new(),
+            cleared: SortedMap::new(),
             urgent: reader(&setup.budgets.repairs, None),
             scrub: reader(&setup.budgets.scrub, is_scrubbing.then_some(Instant::ZERO)),
             pass: Vec::new(),
@@ -80,6 +85,14 @@ impl Checker {
         let now = cx.now.mono;
         if self.urgent.next_timer().is_some_and(|at| at <= now) {
             self.choose_urgent(now, logs);
+            if let Some((key, check)) = &self.urgent.check
+                && check.reason() == CheckReason::Suspicion
+                && check.next_read().is_none()
+                && check.is_clean()
+            {
+                self.cleared.retain(|_, until| now < *until);
+                self.cleared.insert((*key, check.base()), now + SUSPICION_BACKOFF);
+            }
             self.urgent.advance(cx, logs);
         }
         if self.scrub.next_timer().is_some_and(|at| at <= now) {
@@ -90,7 +103,7 @@ impl Checker {
         }
     }
 
-    fn choose_urgent(&mut self, now: Instant, logs: &LogSet) {
+    fn choose_urgent(&mut self, now: Instant, logs: &mut LogSet) {
         let first = self.due.first().map(|(reason, _)| *reason);
         let running = &mut self.urgent.check;
         if let Some((key, check)) = running.take_if(|it| first.is_some_and(|f| f < it.1.reason())) {
@@ -102,9 +115,15 @@ impl Checker {
                 self.urgent.resume_at = (!self.due.is_empty()).then_some(now + BUSY_BACKOFF);
                 return;
             };
-            let Some(log) = logs.find(key).map(|token| &logs[token]) else { continue };
-            let Some((reason, base)) = log.due_check() else { continue };
-            match log.start_check(reason, base) {
+            let Some(token) = logs.find(key) else { continue };
+            let Some((reason, base)) = logs[token].due_check() else { continue };
+            let is_cleared = self.cleared.get(&(key, base)).is_some_and(|until| now < *until);
+            if reason == CheckReason::Suspicion && is_cleared {
+                logs[token].dismiss_suspicion(base);
+                logs.request_care(token);
+                continue;
+            }
+            match logs[token].start_check(reason, base) {
                 Some(check) => *running = Some((key, check)),
                 None => _ = self.postponed.insert((reason, key)),
             }

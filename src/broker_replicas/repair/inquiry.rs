@@ -32,6 +32,11 @@ pub(super) struct Inquiry {
     response: Option<PartitionData>,
     /// None of the others has a record below this offset.
     absent_until: Offset,
+    /// The fullest copy with a gap. A replica cannot tell every loss from compaction, so the other
+    /// in-sync replicas are asked too.
+    best: Option<(NodeId, CopiedBatches)>,
+    /// Whether a replica's compacted log has no batch in the whole range.
+    is_compacted_away: bool,
 }
 
 #[derive(Debug)]
@@ -39,6 +44,8 @@ pub(super) enum Outcome {
     Found(NodeId, CopiedBatches),
     /// Every replica has answered, and none has a record below this offset.
     AbsentUntil(Offset),
+    /// The same, and compaction explains it.
+    Compacted(CopiedBatches),
     Unavailable,
 }
 
@@ -53,7 +60,7 @@ enum Question {
 }
 
 impl Inquiry {
-    /// Asks `preferred` first, and then the ISR.
+    /// Asks the ISR first, starting with `preferred`.
     pub(super) fn new(
         wanted: Range<Offset>,
         state: &metadata::Partition,
@@ -61,9 +68,22 @@ impl Inquiry {
         preferred: NodeId,
     ) -> Self {
         let mut replicas = Vec::from_iter(state.replicas.iter().copied().filter(|it| *it != node));
-        replicas.compact_sort_by_key(|it| (*it == preferred, state.isr.contains(it)));
+        replicas.compact_sort_by_key(|it| (state.isr.contains(it), *it == preferred));
         let (absent_until, question) = (wanted.end, Question::Records);
-        Self { wanted, replicas, question, request: None, response: None, absent_until }
+        Self {
+            wanted,
+            replicas,
+            question,
+            request: None,
+            response: None,
+            absent_until,
+            best: None,
+            is_compacted_away: false,
+        }
+    }
+
+    pub(super) fn awaits(&self, completion: &Completion) -> bool {
+        self.request == Some(completion.id)
     }
 
     pub(super) fn on_response(&mut self, Completion { id, result, .. }: Completion) {
@@ -90,10 +110,14 @@ impl Inquiry {
             let copy = match self.response.take() {
                 Some(data) => self.judge(log, data, are_in_sync),
                 None if self.request.is_some() => return None,
+                None if self.best.is_some() && !state.isr.contains(&replica) => break,
                 None if is_alive => Err(self.question),
                 None => Ok(ReplicaCopy::Unusable),
             };
             let until = match copy {
+                Ok(ReplicaCopy::Valid(it)) if it.has_gap(self.wanted.start) => {
+                    self.compare(replica, it)
+                }
                 Ok(ReplicaCopy::Valid(batches)) => return Some(Outcome::Found(replica, batches)),
                 Ok(ReplicaCopy::AbsentUntil(offset)) => offset,
                 Ok(ReplicaCopy::Unusable) => self.wanted.start,
@@ -108,10 +132,26 @@ impl Inquiry {
             (self.absent_until, self.question) = (self.absent_until.min(until), Question::Records);
             self.replicas.pop();
         }
-        Some(match self.absent_until > self.wanted.start {
-            true => Outcome::AbsentUntil(self.absent_until),
-            false => Outcome::Unavailable,
+        Some(match self.best.take() {
+            Some((replica, batches)) => Outcome::Found(replica, batches),
+            None if self.absent_until <= self.wanted.start => Outcome::Unavailable,
+            None if self.is_compacted_away => {
+                Outcome::Compacted(CopiedBatches::none_until(self.absent_until))
+            }
+            None => Outcome::AbsentUntil(self.absent_until),
         })
+    }
+
+    /// Takes a copy with a gap. Returns the offset below which it proves the replica to have nothing.
+    fn compare(&mut self, replica: NodeId, copy: CopiedBatches) -> Offset {
+        if let Some(end) = copy.empty_until() {
+            self.is_compacted_away = true;
+            return end;
+        }
+        if self.best.as_ref().is_none_or(|(_, best)| copy.is_fuller_than(best)) {
+            self.best = Some((replica, copy));
+        }
+        self.wanted.start
     }
 
     /// What a response proves, or the next question for the same replica.
@@ -138,9 +178,17 @@ impl Inquiry {
                 let is_gap = data.last_stable_offset >= self.wanted.end.0 && !log.is_tiered();
                 return if is_gap { Ok(absent) } else { Err(Question::LogEnd) };
             }
-            (Question::Records, ErrorCode::OFFSET_OUT_OF_RANGE, _) => Err(Question::LogStart)?,
-            // With that error, the field has the end of the replica's own gap.
-            (Question::Records, ErrorCode::REPLICA_NOT_AVAILABLE, _)
+            (Question::Records, ErrorCode::OFFSET_OUT_OF_RANGE, _)
+                if data.log_start_offset <= self.wanted.start.0 =>
+            {
+                Err(Question::LogStart)?
+            }
+            // With the second error, the field has the end of the replica's own gap.
+            (
+                Question::Records,
+                ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::REPLICA_NOT_AVAILABLE,
+                _,
+            )
             | (Question::LogStart, ErrorCode::NONE, _) => {
                 ReplicaCopy::AbsentUntil(Offset(data.log_start_offset))
             }

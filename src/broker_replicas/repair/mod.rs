@@ -9,7 +9,7 @@ mod inquiry;
 mod repairer;
 mod succession;
 
-use base::{Duration, Instant, LogRateLimiter, Random};
+use base::{Duration, Instant, LogRateLimiter, Random, Token};
 use bytes::Bytes;
 use io_api::IoResult;
 use protocol::describe_producers_request::TopicRequest;
@@ -18,7 +18,7 @@ use shard_messages::PartitionKey;
 
 use crate::context::Context;
 use crate::inter_broker::{Channel, InterBrokerClient};
-use crate::logs::LogSet;
+use crate::logs::{LogManager, LogSet};
 use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
 use checker::Checker;
@@ -27,6 +27,9 @@ pub use succession::Succession;
 
 /// How often a follower asks its leader to check one partition.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a failed attempt doubles between these.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 /// The checks and repairs of one shard.
 #[derive(Debug)]
@@ -55,6 +58,7 @@ impl Repairs {
         }
         if log.has_damaged_segments() {
             self.repairer.add(now, key);
+            self.succession.add(now, key);
         }
     }
 
@@ -97,15 +101,34 @@ impl Repairs {
         is_active: bool,
     ) {
         while let Some(completion) = client.poll(Channel::Repair) {
-            self.repairer.on_response(completion);
+            if let Some(completion) = self.succession.on_response(completion) {
+                self.repairer.on_response(completion);
+            }
         }
         if is_active {
             self.checker.advance(cx, replicas.log_manager_mut().logs_mut());
-            self.repairer.advance(cx, client, replicas.log_manager_mut(), &mut self.succession);
+            self.succession.advance(cx, client, replicas.log_manager_mut());
+            self.repairer.advance(cx, client, replicas.log_manager_mut());
         }
     }
 
     pub fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.checker.next_timer(), self.repairer.next_timer()])
+        Instant::earliest([
+            self.checker.next_timer(),
+            self.repairer.next_timer(),
+            self.succession.next_timer(),
+        ])
     }
+}
+
+fn backoff(failures: u32) -> Duration {
+    (BACKOFF_MIN * (1 << failures.min(8))).min(BACKOFF_MAX)
+}
+
+fn find<'a>(
+    cx: &Context<'a>,
+    storage: &LogManager,
+    key: PartitionKey,
+) -> Option<(Token, &'a metadata::Partition)> {
+    Some((storage.logs().find(key)?, cx.image?.partition(key.topic, key.partition)?))
 }

@@ -2,19 +2,23 @@
 
 use std::ops::Range;
 
-use base::{Duration, Instant, NodeId, Offset, SortedMap, Token};
+use base::{Duration, Instant, Loan, NodeId, Offset, SortedMap, Token};
 use commitlog::CopiedBatches;
 use shard_messages::PartitionKey;
 
 use super::inquiry::{Inquiry, Outcome};
-use super::succession::Succession;
+use super::{backoff, find};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
 use crate::logs::LogManager;
 
-/// The pause after a failed attempt doubles between these.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(16);
+/// After this many failed attempts in a row, the log stops waiting for its repair.
+const FAILURES_MAX: u32 = 4;
+/// How long incomplete replicas stay out of their ISRs. Each has to catch up afterwards.
+const HOLD_MAX: Duration = Duration::from_secs(300);
+/// How long a rewrite waits for its next batches, for example during an election.
+const STALL_MAX: Duration = Duration::from_secs(5);
+const REWRITE_BACKOFF_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an attempt waits for a roll or for the end of a compaction.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,6 +29,8 @@ pub(super) struct Repairer {
     damaged: SortedMap<PartitionKey, (Instant, u32)>,
     running: Option<(Attempt, Stage)>,
     wake_at: Option<Instant>,
+    /// When all replicas that are held back may fetch.
+    release_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -35,6 +41,9 @@ struct Attempt {
     started_at: Instant,
     /// The replica that has supplied the latest batches.
     source: NodeId,
+    /// When the rewrite has started, and when it has last advanced.
+    written: Option<Range<Instant>>,
+    _permit: Loan,
 }
 
 #[derive(Debug)]
@@ -45,6 +54,8 @@ enum Stage {
     /// The log copies its own batches, or installs the new segment.
     Writing,
     Fetching(Inquiry),
+    /// Nobody has supplied the next batches. They are asked again at this time.
+    Stalled(Instant),
 }
 
 /// What one step of an attempt works with.
@@ -52,7 +63,6 @@ struct Step<'a, 'b> {
     cx: &'a mut Context<'b>,
     client: &'a mut InterBrokerClient,
     storage: &'a mut LogManager,
-    succession: &'a mut Succession,
     token: Token,
     state: &'a metadata::Partition,
 }
@@ -62,11 +72,12 @@ impl Repairer {
         if !self.damaged.contains_key(&key) {
             self.damaged.insert(key, (now, 0));
             self.wake_at = Some(now);
+            self.release_at.get_or_insert(now + HOLD_MAX);
         }
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.wake_at
+        Instant::earliest([self.wake_at, self.release_at])
     }
 
     pub(super) fn on_response(&mut self, completion: Completion) {
@@ -80,16 +91,24 @@ impl Repairer {
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
         storage: &mut LogManager,
-        succession: &mut Succession,
     ) {
         let now = cx.now.mono;
+        if self.release_at.take_if(|at| *at <= now).is_some() {
+            for key in self.damaged.keys() {
+                storage
+                    .logs()
+                    .find(*key)
+                    .into_iter()
+                    .for_each(|token| storage.allow_fetching(token));
+            }
+        }
         if self.running.is_none() && self.wake_at.is_some_and(|at| at <= now) {
             self.running = self.next_attempt(cx, storage);
         }
         let Some((mut attempt, stage)) = self.running.take() else { return };
         self.wake_at = Some(now + POLL_INTERVAL);
         let Some((token, state)) = find(cx, storage, attempt.key) else { return };
-        let mut step = Step { cx, client, storage, succession, token, state };
+        let mut step = Step { cx, client, storage, token, state };
         match step.advance(&mut attempt, stage) {
             Some(stage) => self.running = Some((attempt, stage)),
             None => _ = self.damaged.insert(attempt.key, step.finish(&attempt)),
@@ -106,7 +125,11 @@ impl Repairer {
             self.damaged.remove(&key);
             return None;
         };
-        self.damaged.insert(key, (now + BACKOFF_MIN, failures.wrapping_add(1)));
+        let Some(_permit) = cx.setup.budgets.rewrites.try_borrow(1) else {
+            self.wake_at = Some(now + backoff(0));
+            return None;
+        };
+        self.damaged.insert(key, (now + backoff(0), failures.wrapping_add(1)));
         let damage = log.damaged_range(failures as usize)?;
         let stage = match log.may_repair_alone(damage.start) {
             true => Stage::Starting(None),
@@ -114,7 +137,18 @@ impl Repairer {
                 Stage::Probing(Inquiry::new(damage.clone(), state, cx.setup.node, state.leader))
             }
         };
-        Some((Attempt { key, failures, damage, started_at: now, source: state.leader }, stage))
+        Some((
+            Attempt {
+                key,
+                failures,
+                damage,
+                started_at: now,
+                source: state.leader,
+                written: None,
+                _permit,
+            },
+            stage,
+        ))
     }
 }
 
@@ -126,7 +160,9 @@ impl Step<'_, '_> {
         match stage {
             Stage::Probing(mut inquiry) => match self.ask(attempt, &mut inquiry) {
                 None => Some(Stage::Probing(inquiry)),
-                Some(Outcome::Found(_, batches)) => Some(Stage::Starting(Some(batches))),
+                Some(Outcome::Found(_, batches) | Outcome::Compacted(batches)) => {
+                    Some(Stage::Starting(Some(batches)))
+                }
                 Some(Outcome::AbsentUntil(end)) => {
                     (!self.give_up(inquiry.wanted.start..end)?).then_some(Stage::Starting(None))
                 }
@@ -138,10 +174,15 @@ impl Step<'_, '_> {
             Stage::Starting(first) => {
                 let start = (attempt.damage.start, first.as_ref());
                 let has_started = self.storage.start_repair(self.cx, self.token, start);
+                attempt.written = has_started.then_some(now..now);
                 Some(if has_started { Stage::Writing } else { Stage::Starting(first) })
             }
-            Stage::Writing => match log.wanted_range() {
-                None => log.is_repairing().then_some(Stage::Writing),
+            Stage::Stalled(at) if now < at => Some(stage),
+            Stage::Writing | Stage::Stalled(_) => match log.wanted_range() {
+                None => {
+                    attempt.written.get_or_insert(now..now).end = now;
+                    log.is_repairing().then_some(Stage::Writing)
+                }
                 Some(wanted) => {
                     let inquiry =
                         Inquiry::new(wanted, self.state, self.cx.setup.node, attempt.source);
@@ -153,7 +194,7 @@ impl Step<'_, '_> {
             }
             Stage::Fetching(mut inquiry) => match self.ask(attempt, &mut inquiry) {
                 None => Some(Stage::Fetching(inquiry)),
-                Some(Outcome::Found(_, batches)) => {
+                Some(Outcome::Found(_, batches) | Outcome::Compacted(batches)) => {
                     let logs = self.storage.logs_mut();
                     logs.run(self.cx, self.token, |log, now, effects, events| {
                         log.supply(now, batches, effects, events);
@@ -164,18 +205,27 @@ impl Step<'_, '_> {
                 Some(Outcome::AbsentUntil(end)) => {
                     self.give_up(inquiry.wanted.start..end).map(|_| Stage::Writing)
                 }
-                Some(Outcome::Unavailable) => None,
+                Some(Outcome::Unavailable) => self.stall(attempt),
             },
         }
     }
 
-    /// A replica that has what this one lacks is the better leader.
+    fn stall(&mut self, attempt: &Attempt) -> Option<Stage> {
+        let (logs, now) = (self.storage.logs_mut(), self.cx.now.mono);
+        if now < attempt.written.as_ref()?.end + STALL_MAX {
+            return Some(Stage::Stalled(now + backoff(0)));
+        }
+        logs.schedule_flush(self.token);
+        logs.run(self.cx, self.token, |log, now, effects, events| {
+            log.end_repair_early(now, effects, events).then_some(Stage::Writing)
+        })
+    }
+
     fn ask(&mut self, attempt: &mut Attempt, inquiry: &mut Inquiry) -> Option<Outcome> {
         let log = &self.storage.logs()[self.token];
         let outcome = inquiry.advance(self.cx, self.client, log, self.state)?;
         if let Outcome::Found(source, _) = outcome {
             attempt.source = source;
-            self.succession.hand_over(self.cx, attempt.key, self.state, source);
         }
         Some(outcome)
     }
@@ -193,34 +243,30 @@ impl Step<'_, '_> {
 
     /// Returns the time of the next attempt, and the failures so far.
     fn finish(&mut self, attempt: &Attempt) -> (Instant, u32) {
-        let &Attempt { key, failures, ref damage, started_at, .. } = attempt;
+        let &Attempt { failures, ref damage, ref written, .. } = attempt;
         let (logs, now) = (self.storage.logs_mut(), self.cx.now.mono);
         logs.request_care(self.token);
         let log = &logs[self.token];
         if !log.is_repairing() && log.damaged_range(failures as usize).as_ref() != Some(damage) {
             return (now, 0);
         }
-        if failures >= 4 && failures.is_power_of_two() {
+        if failures >= FAILURES_MAX && failures.is_power_of_two() {
             let (partition, offset) = (log.partition(), damage.start);
             tracing::warn!(%partition, %offset, "cannot repair the log yet; retrying");
         }
-        // Followers cannot copy a batch that was damaged before its commit. Another leader
-        // continues without it.
-        let other = self.state.isr.iter().find(|it| **it != self.cx.setup.node);
-        if let Some(other) = other.filter(|_| damage.start >= log.high_watermark()) {
-            self.succession.hand_over(self.cx, key, self.state, *other);
+        // A replica that is away may have the only intact copy.
+        let is_alive = |id| self.cx.image.and_then(|it| it.broker(id)).is_some_and(|it| !it.fenced);
+        let is_lasting =
+            failures >= FAILURES_MAX && self.state.replicas.iter().copied().all(is_alive);
+        logs.run(self.cx, self.token, |log, _, effects, _| {
+            log.postpone_repair(damage.start, is_lasting, effects);
+        });
+        if failures >= FAILURES_MAX {
+            self.storage.allow_fetching(self.token);
         }
-        logs.run(self.cx, self.token, |log, _, effects, _| log.postpone_repair(effects));
-        let backoff = (BACKOFF_MIN * (1 << failures.min(8))).min(BACKOFF_MAX);
         // Rewrites that keep failing must not keep the disk busy.
-        (now + backoff.max(now.since(started_at) * failures.min(100)), failures.wrapping_add(1))
+        let wasted = written.as_ref().map_or(Duration::ZERO, |it| it.end.since(it.start));
+        let pause = backoff(failures).max(wasted.saturating_mul(failures).min(REWRITE_BACKOFF_MAX));
+        (now + pause, failures.wrapping_add(1))
     }
-}
-
-fn find<'a>(
-    cx: &Context<'a>,
-    storage: &LogManager,
-    key: PartitionKey,
-) -> Option<(Token, &'a metadata::Partition)> {
-    Some((storage.logs().find(key)?, cx.image?.partition(key.topic, key.partition)?))
 }

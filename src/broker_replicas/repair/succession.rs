@@ -3,26 +3,48 @@
 //! The replica stays in the ISR, because it stores new records as well as any other. A controller
 //! that does not know the request changes nothing, and the replica is repaired while it leads.
 
-use base::{Duration, LogRateLimiter, NodeId, SortedMap};
+use base::{Duration, Instant, LeaderEpoch, LogRateLimiter, NodeId, SortedMap};
 use replication_rules::IsrChange;
 use shard_messages::PartitionKey;
 
+use super::inquiry::{Inquiry, Outcome};
+use super::{backoff, find};
 use crate::context::Context;
+use crate::inter_broker::{Completion, InterBrokerClient};
+use crate::logs::LogManager;
 
 /// Replicas that are damaged in different places pass the leadership back and forth this slowly.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The handovers of one shard.
+/// The handovers of one shard. They do not wait for its repairs.
 #[derive(Debug)]
 pub struct Succession {
+    damaged: SortedMap<PartitionKey, Search>,
+    inquiry: Option<(PartitionKey, Inquiry)>,
+    wake_at: Option<Instant>,
     /// The unchanged ISR and the successor of each partition.
     requests: SortedMap<PartitionKey, (IsrChange, NodeId)>,
     handovers: LogRateLimiter<PartitionKey>,
 }
 
+/// The attempts to find a successor in one leader epoch.
+#[derive(Debug)]
+struct Search {
+    epoch: LeaderEpoch,
+    attempts: u32,
+    /// `None` while another broker leads.
+    next_at: Option<Instant>,
+}
+
 impl Default for Succession {
     fn default() -> Self {
-        Self { requests: SortedMap::new(), handovers: LogRateLimiter::new(1, HANDOVER_INTERVAL) }
+        Self {
+            damaged: SortedMap::new(),
+            inquiry: None,
+            wake_at: None,
+            requests: SortedMap::new(),
+            handovers: LogRateLimiter::new(1, HANDOVER_INTERVAL),
+        }
     }
 }
 
@@ -32,7 +54,84 @@ impl Succession {
         self.requests.pop_first()
     }
 
-    pub(super) fn hand_over(
+    /// A damaged replica may have been elected.
+    pub fn on_metadata(&mut self, now: Instant) {
+        self.wake_at = (!self.damaged.is_empty()).then_some(now);
+    }
+
+    pub(super) fn add(&mut self, now: Instant, key: PartitionKey) {
+        if !self.damaged.contains_key(&key) {
+            self.damaged
+                .insert(key, Search { epoch: LeaderEpoch::NONE, attempts: 0, next_at: None });
+            self.wake_at = Some(now);
+        }
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.wake_at.filter(|_| self.inquiry.is_none())
+    }
+
+    /// Returns a response that it has not asked for.
+    pub(super) fn on_response(&mut self, completion: Completion) -> Option<Completion> {
+        match &mut self.inquiry {
+            Some((_, inquiry)) if inquiry.awaits(&completion) => inquiry.on_response(completion),
+            _ => return Some(completion),
+        }
+        None
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        storage: &LogManager,
+    ) {
+        if self.next_timer().is_some_and(|at| at <= cx.now.mono) {
+            self.inquiry = self.next_inquiry(cx, storage);
+        }
+        let Some((key, mut inquiry)) = self.inquiry.take() else { return };
+        let Some((token, state)) = find(cx, storage, key) else { return };
+        let Some(log) = Some(&storage.logs()[token]).filter(|it| it.is_open()) else { return };
+        match inquiry.advance(cx, client, log, state) {
+            None => self.inquiry = Some((key, inquiry)),
+            Some(Outcome::Found(source, _)) => self.hand_over(cx, key, state, source),
+            Some(outcome) => {
+                // Followers cannot copy a batch that was damaged before its commit. Another leader
+                // continues without it.
+                let is_needless = inquiry.wanted.start >= log.high_watermark()
+                    || matches!(outcome, Outcome::Compacted(_));
+                let other = state.isr.iter().find(|it| **it != cx.setup.node && is_needless);
+                other.into_iter().for_each(|other| self.hand_over(cx, key, state, *other));
+            }
+        }
+    }
+
+    fn next_inquiry(
+        &mut self,
+        cx: &Context<'_>,
+        storage: &LogManager,
+    ) -> Option<(PartitionKey, Inquiry)> {
+        let (now, node) = (cx.now.mono, cx.setup.node);
+        self.damaged.retain(|key, search| {
+            let Some((token, state)) = find(cx, storage, *key) else { return false };
+            if search.epoch != state.leader_epoch {
+                let next_at = (state.leader == node).then_some(now);
+                *search = Search { epoch: state.leader_epoch, attempts: 0, next_at };
+            }
+            storage.logs()[token].has_damaged_segments()
+        });
+        let next = self.damaged.iter().filter_map(|(key, it)| Some((it.next_at?, *key))).min();
+        self.wake_at = next.map(|(at, _)| at);
+        let (_, key) = next.filter(|(at, _)| *at <= now)?;
+        let (search, (token, state)) = (self.damaged.get_mut(&key)?, find(cx, storage, key)?);
+        let turn = search.attempts;
+        (search.next_at, search.attempts) = (Some(now + backoff(turn)), turn.wrapping_add(1));
+        let damage = storage.logs()[token].damaged_range(turn as usize)?;
+        let successor = *state.replicas.iter().find(|it| **it != node)?;
+        Some((key, Inquiry::new(damage, state, node, successor)))
+    }
+
+    fn hand_over(
         &mut self,
         cx: &Context<'_>,
         key: PartitionKey,

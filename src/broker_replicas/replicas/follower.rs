@@ -149,7 +149,9 @@ pub(super) fn fetch_position(
     partition: &Partition,
     token: Token,
 ) -> Option<FollowerPosition> {
-    let is_ready = takes_records(logs, partition, token) && !waits_for_disk(logs, partition, token);
+    let is_ready = takes_records(logs, partition, token)
+        && !waits_for_disk(logs, partition, token)
+        && !(logs[token].is_held_back() && partition.may_stay_behind());
     is_ready.then(|| position_at(logs, partition, token, logs[token].end_offset()))
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Partition {
     has_been_in_sync: bool,
     /// Whether an internal topic's ISR has been too small since this replica was last in it.
     is_needed_in_isr: bool,
+    /// Whether the partition is writable and redundant without this replica.
+    is_spare: bool,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
@@ -63,6 +65,7 @@ impl Default for Partition {
             is_in_sync: false,
             has_been_in_sync: false,
             is_needed_in_isr: false,
+            is_spare: false,
             followers: None,
             leader_high_watermark: None,
             skips_epoch_checks: false,
@@ -93,7 +96,9 @@ impl Partition {
             is_internal(&log.partition().topic) && state.isr.len() < log.config().isr_min;
         // It stays set until the replica joins, or the high watermark would wait for it in vain.
         self.is_needed_in_isr = !self.is_in_sync && (self.is_needed_in_isr || is_short);
-        self.review_lost_end(log);
+        let others = state.isr.len() - usize::from(self.is_in_sync);
+        self.is_spare = others >= log.config().isr_min.max(2);
+        self.review_damage(log);
         self.replica_count = state.replicas.len();
         self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
         let isr_before = self.isr_len();
@@ -145,12 +150,15 @@ impl Partition {
             let (partition, from) = (log.partition(), log.end_offset());
             tracing::error!(%partition, %from, %to, "the log is damaged: its end is missing");
         }
-        self.review_lost_end(log);
+        self.review_damage(log);
         self.reset_epoch_start(log);
     }
 
-    /// A replica in the ISR has fetched its lost end again, or was elected without it.
-    fn review_lost_end(&self, log: &mut ManagedLog) {
+    fn review_damage(&self, log: &mut ManagedLog) {
+        if self.has_been_in_sync || !self.is_spare {
+            log.allow_fetching();
+        }
+        // A replica in the ISR has fetched its lost end again, or was elected without it.
         if self.has_been_in_sync {
             log.forget_lost_end();
         }
@@ -200,6 +208,10 @@ impl Partition {
 
     pub(super) fn has_been_in_sync(&self) -> bool {
         self.has_been_in_sync
+    }
+
+    pub(super) fn may_stay_behind(&self) -> bool {
+        self.is_spare && !self.is_in_sync
     }
 
     pub(super) fn is_needed_in_isr(&self) -> bool {

@@ -146,6 +146,8 @@ impl Reader {
             {
                 // Replicas that lack the same records must not wait for each other.
                 (fetched.error, fetched.log_start_offset) = (ErrorCode::REPLICA_NOT_AVAILABLE, end);
+            } else if mode.source == FetchSource::Repair {
+                fetched.log_start_offset = log.log_start_offset();
             }
             return Ok(());
         }

@@ -399,7 +399,7 @@ impl LogDirManager {
         if self.stage == Stage::Loaded
             && let Some(retention) = self.set_aside.get_mut(&index)
         {
-            retention.on_measured(cx, reserve.state().is_full());
+            retention.on_measured(cx, reserve);
         }
         self.on_space(cx, index, before)
     }

@@ -47,6 +47,7 @@ pub(super) struct Reserve {
     is_low: bool,
     /// The free space above which a full directory returns, as of the last measurement.
     return_bytes: u64,
+    free_bytes: Option<u64>,
     returned_at: Option<Instant>,
     /// The files that may exist. An earlier process may have left all of them.
     present: u8,
@@ -66,6 +67,7 @@ impl Reserve {
             hold: HOLD_MIN,
             is_low: false,
             return_bytes: 0,
+            free_bytes: None,
             returned_at: None,
             present: FILES,
             allocated: 0,
@@ -85,6 +87,10 @@ impl Reserve {
 
     pub(super) fn return_bytes(&self) -> u64 {
         self.return_bytes
+    }
+
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        self.free_bytes
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -146,6 +152,7 @@ impl Reserve {
         let file_bytes = reserve.min(FILES_BYTES_MAX) / u64::from(FILES);
         let missing_bytes = file_bytes * u64::from(FILES - self.present);
         self.return_bytes = reserve.saturating_mul(2).saturating_add(missing_bytes);
+        self.free_bytes = Some(free);
         let headroom = LOW_HEADROOM_BYTES * if self.is_low { 2 } else { 1 };
         self.is_low = free.saturating_sub(reserve) < headroom;
         if free < reserve.max(1) && self.held_until.is_none() {

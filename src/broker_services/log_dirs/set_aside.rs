@@ -1,5 +1,5 @@
-//! Expires the records that are set aside in one log directory, gives them up if it stays full, and
-//! notices when an operator removes them (decision 0084).
+//! Expires the records that are set aside in one log directory, gives them up if that ends a full
+//! disk, and notices when an operator removes them (decision 0084).
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -10,21 +10,23 @@ use broker_replicas::files::FileStep;
 use commitlog::SetAsideFile;
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef};
 
+use super::reserve::Reserve;
+
 /// How often a directory is listed while it has such files.
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long retention or an operator can free a full directory by other means.
 const FULL_GRACE: Duration = Duration::from_secs(300);
-/// After that, each listing gives up the oldest files until it has freed this much.
-const RELEASED_BYTES: u64 = 1 << 30;
 
 /// It has at most one file effect in flight.
 #[derive(Debug)]
 pub(super) struct SetAsideRetention {
     index: u16,
     path: PathBuf,
-    /// Oldest first, each with the time at which this process learned of it.
+    /// Each with the time at which this process learned of it.
     files: Vec<(SetAsideFile, Instant)>,
     full_since: Option<Instant>,
+    /// What must be freed for a full directory to take records again.
+    lacking_bytes: u64,
     /// `None` while an effect is in flight.
     list_at: Option<Instant>,
     /// At most two for each file.
@@ -33,7 +35,7 @@ pub(super) struct SetAsideRetention {
 
 impl SetAsideRetention {
     /// Charges the files of earlier processes to the node's budget.
-    pub(super) fn new(cx: &Context<'_>, index: u16, mut found: Vec<SetAsideFile>) -> Self {
+    pub(super) fn new(cx: &Context<'_>, index: u16, found: Vec<SetAsideFile>) -> Self {
         let (path, now) = (cx.setup.log_directories[usize::from(index)].path.clone(), cx.now.mono);
         for file in &found {
             cx.setup.budgets.set_aside.set_size(&path, &file.name, Some(file.bytes));
@@ -42,14 +44,24 @@ impl SetAsideRetention {
             let (directory, files) = (path.display(), found.len());
             tracing::warn!(%directory, files, "found truncated records that were set aside");
         }
-        found.sort_by_key(|file| file.created_ms);
         let files = found.into_iter().map(|file| (file, now)).collect();
-        Self { index, path, files, full_since: None, list_at: Some(now), queued: VecDeque::new() }
+        Self {
+            index,
+            path,
+            files,
+            full_since: None,
+            lacking_bytes: 0,
+            list_at: Some(now),
+            queued: VecDeque::new(),
+        }
     }
 
     /// Follows each measurement of the directory's free space, and so needs no timer.
-    pub(super) fn on_measured(&mut self, cx: &mut Context<'_>, is_full: bool) {
-        let now = cx.now.mono;
+    pub(super) fn on_measured(&mut self, cx: &mut Context<'_>, reserve: &Reserve) {
+        let (now, is_full) = (cx.now.mono, reserve.state().is_full());
+        let (free, needed) = (reserve.free_bytes(), reserve.return_bytes().saturating_add(1));
+        cx.setup.budgets.set_aside.set_room(&self.path, free.map(|it| it.saturating_sub(needed)));
+        self.lacking_bytes = free.map_or(0, |it| needed.saturating_sub(it));
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
         if self.list_at.is_none_or(|at| now < at) {
             return;
@@ -94,7 +106,10 @@ impl SetAsideRetention {
 
     fn queue_removals(&mut self, cx: &Context<'_>) {
         let needs_space = self.full_since.is_some_and(|it| cx.now.mono.since(it) >= FULL_GRACE);
-        let mut wanted_bytes = if needs_space { RELEASED_BYTES } else { 0 };
+        let would_suffice =
+            self.files.iter().map(|it| it.0.bytes).sum::<u64>() >= self.lacking_bytes;
+        let mut wanted_bytes = if needs_space && would_suffice { self.lacking_bytes } else { 0 };
+        self.files.sort_by_key(|(file, _)| std::cmp::Reverse(file.bytes));
         for (file, since) in &self.files {
             let has_expired = has_expired(cx, *since);
             if !has_expired && wanted_bytes.min(file.bytes) == 0 {

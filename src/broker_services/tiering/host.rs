@@ -82,6 +82,10 @@ impl TieringHost for ShardHost<'_> {
         }
     }
 
+    fn suspect(&mut self, key: Key, offset: Offset) {
+        self.logs.suspect(key_of(key), offset);
+    }
+
     fn has_checked_epochs(&self, key: Key, offset: Offset) -> bool {
         self.logs.get(key_of(key)).is_some_and(|replica| replica.log.has_checked_epochs(offset))
     }

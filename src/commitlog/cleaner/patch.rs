@@ -8,6 +8,7 @@ use bytes::Bytes;
 use io_api::{FileSlice, IoErrorKind, IoResult};
 use records::{BatchHeader, HEADER_BYTES, StoredBatch};
 
+use super::earlier::EarlierTransactions;
 use super::{CleanedSegment, CleanerContext};
 use crate::aborted::AbortedTransaction;
 use crate::index;
@@ -29,6 +30,33 @@ pub struct CopiedBatches {
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
+impl CopiedBatches {
+    /// No batches up to `end`.
+    pub fn none_until(end: Offset) -> Self {
+        Self { batches: Vec::new(), end, aborted: Vec::new() }
+    }
+
+    /// The offset up to which the replica has nothing, if there is no batch at all.
+    pub fn empty_until(&self) -> Option<Offset> {
+        self.batches.is_empty().then_some(self.end)
+    }
+
+    /// Whether an offset from `start` on has no batch. That is either compaction or a loss.
+    pub fn has_gap(&self, start: Offset) -> bool {
+        let ends = self.batches.iter().map(|it| it.batch.header().next_offset());
+        [start].into_iter().chain(ends).zip(self.starts()).any(|(end, next)| end < next)
+    }
+
+    /// Whether, where the two first differ, this has a batch that `other` lacks.
+    pub fn is_fuller_than(&self, other: &Self) -> bool {
+        self.starts().lt(other.starts())
+    }
+
+    fn starts(&self) -> impl Iterator<Item = Offset> {
+        self.batches.iter().map(|it| it.batch.header().base_offset).chain([self.end])
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Patch {
     pub(super) output: CleanedSegment,
@@ -43,6 +71,8 @@ pub(crate) struct Patch {
     unprocessed: Option<Bytes>,
     source: Source,
     epoch_max: LeaderEpoch,
+    is_compacted: bool,
+    earlier: EarlierTransactions,
 }
 
 /// Where the next batch comes from.
@@ -53,12 +83,17 @@ enum Source {
     /// replicas differ. Only the exact next offset proves that.
     LocalIfAligned,
     Replica,
-    /// The output is as large as a segment, so the rest is left to another round.
+    /// The output is as large as a segment, or nobody has the next batch. Another round follows.
     NextRound,
 }
 
 impl Patch {
-    pub(crate) fn new(cx: &CleanerContext<'_>, index: usize, epoch_max: LeaderEpoch) -> Self {
+    pub(crate) fn new(
+        cx: &CleanerContext<'_>,
+        index: usize,
+        epoch_max: LeaderEpoch,
+        is_compacted: bool,
+    ) -> Self {
         let (segments, segment) = (&*cx.segments, &cx.segments[index]);
         Self {
             output: CleanedSegment::new(segments.directory(), segment.base, segment.modified_ms),
@@ -70,6 +105,11 @@ impl Patch {
             unprocessed: None,
             source: if segment.bytes == 0 { Source::Replica } else { Source::Local },
             epoch_max,
+            is_compacted,
+            earlier: match is_compacted && segment.bytes == 0 {
+                true => EarlierTransactions::before(cx, index),
+                false => EarlierTransactions::default(),
+            },
         }
     }
 
@@ -83,13 +123,29 @@ impl Patch {
 
     pub(super) fn next_read(&self) -> Option<FileSlice> {
         let length = self.local.length.min(self.read_bytes);
-        (!self.needs_replica()).then(|| FileSlice { length, ..self.local.clone() })
+        let own = (!self.needs_replica()).then(|| FileSlice { length, ..self.local.clone() });
+        self.earlier.next_read().or(own)
     }
 
-    /// An unreadable sector is damage like any other.
-    pub(super) fn on_read(&mut self, result: IoResult<Bytes>) {
+    /// Completes the output with the batches so far, if that hides no damage. Returns whether it has.
+    pub(crate) fn end_early(&mut self) -> bool {
+        let may_end = self.is_file_gone && !self.is_compacted && self.output.bytes() > 0;
+        if may_end {
+            self.source = Source::NextRound;
+        }
+        may_end
+    }
+
+    /// An unreadable sector is damage like any other. Returns the bytes that were only scanned.
+    pub(super) fn on_read(&mut self, result: IoResult<Bytes>) -> usize {
+        if self.earlier.next_read().is_some() {
+            let bytes = result.unwrap_or_default();
+            self.earlier.on_read(&bytes);
+            return bytes.len();
+        }
         self.is_file_gone |= result.as_ref().is_err_and(|it| it.kind == IoErrorKind::NotFound);
         self.unprocessed = Some(result.unwrap_or_default());
+        0
     }
 
     /// Copies the valid batches at the start of the last read.
@@ -129,13 +185,12 @@ impl Patch {
             .then_some(stored)
     }
 
-    /// Adds the batches of another replica. If this log `was_compacted`, it may have forgotten a
+    /// Adds the batches of another replica. If this log is compacted, it may have forgotten a
     /// transaction that the other still has, so aborted records are left out.
     pub(crate) fn supply(
         &mut self,
         cx: &CleanerContext<'_>,
         CopiedBatches { batches, end, mut aborted }: CopiedBatches,
-        was_compacted: bool,
     ) {
         for stored in &batches {
             let header = stored.batch.header();
@@ -143,10 +198,12 @@ impl Patch {
                 *producer == header.producer_id && *first <= header.last_offset()
             });
             match open.filter(|_| header.is_transactional()) {
-                Some(at) if header.is_control() => {
-                    self.push(cx, stored, Some(aborted.remove(at).1))
+                open if header.is_control() => {
+                    let listed = open.map(|at| aborted.remove(at).1);
+                    let first = listed.into_iter().chain(self.earlier.end(&stored.batch)).min();
+                    self.push(cx, stored, first);
                 }
-                Some(_) if was_compacted => {}
+                Some(_) if self.is_compacted => {}
                 _ => self.push(cx, stored, None),
             }
             if self.source == Source::NextRound {

@@ -51,7 +51,7 @@ pub(super) struct Round {
     /// The stage is being repeated, so files that were already renamed are missing.
     is_retry: bool,
     is_aborted: bool,
-    is_repair: bool,
+    repaired_segment: Option<Offset>,
     uncleanable: Option<Offset>,
     limits: CleaningLimits,
     /// When the I/O so far is within the rate limit.
@@ -131,6 +131,7 @@ impl Round {
         patch.output.create_files(STEP, out);
         Self {
             outstanding: 1,
+            repaired_segment: Some(base),
             ..Self::in_stage(now, scan, Stage::Patching(Box::new(patch)), limits)
         }
     }
@@ -138,7 +139,7 @@ impl Round {
     fn in_stage(now: Now, scan: Scan, stage: Stage, limits: CleaningLimits) -> Self {
         Self {
             scan,
-            is_repair: matches!(stage, Stage::Patching(_)),
+            repaired_segment: None,
             stage,
             outstanding: 0,
             resume_at: None,
@@ -153,8 +154,8 @@ impl Round {
         }
     }
 
-    pub(super) fn is_repair(&self) -> bool {
-        self.is_repair
+    pub(super) fn repaired_segment(&self) -> Option<Offset> {
+        self.repaired_segment
     }
 
     /// The repair, if nothing happens until it gets batches from another replica.
@@ -218,7 +219,8 @@ impl Round {
         self.outstanding = self.outstanding.saturating_sub(1);
         let result = match outcome {
             FileOutcome::Read(result) if let Stage::Patching(patch) = &mut self.stage => {
-                patch.on_read(result);
+                let scanned = patch.on_read(result);
+                self.throttle(now, scanned);
                 Ok(())
             }
             FileOutcome::Read(result) => result.map(|bytes| {
@@ -293,7 +295,7 @@ impl Round {
             Some(latest) => {
                 tracing::info!(%partition, %latest, keys, read, written, "compaction finished");
             }
-            None if self.is_repair => {}
+            None if self.repaired_segment.is_some() => {}
             None => tracing::info!(%partition, keys, read, written, "compaction aborted"),
         }
         end

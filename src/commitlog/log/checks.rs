@@ -1,6 +1,9 @@
 //! Finds damaged and missing segments, and keeps readers from skipping the missing ones.
 
+use std::sync::Arc;
+
 use base::{LeaderEpoch, Offset};
+use io_api::UploadCheck;
 
 use super::Log;
 use crate::config::Tiering;
@@ -22,6 +25,11 @@ impl Log {
     #[inline]
     pub fn has_damaged_segments(&self) -> bool {
         !self.integrity.damaged.is_empty()
+    }
+
+    /// Whether segment files are missing.
+    pub fn lacks_segments(&self) -> bool {
+        self.integrity.missing().next().is_some()
     }
 
     /// Whether [`Log::due_check`] has a result.
@@ -48,6 +56,20 @@ impl Log {
                 self.integrity.suspects.insert(segment.base);
             }
         }
+    }
+
+    /// Undoes [`Log::suspect`] for one segment.
+    pub fn dismiss_suspicion(&mut self, base: Offset) {
+        self.integrity.suspects.remove(&base);
+    }
+
+    /// The other replicas delete a segment once it is copied, so the copy must be as good as theirs.
+    pub(super) fn upload_check(&self, index: usize) -> Option<Arc<dyn UploadCheck>> {
+        let is_best_copy = !self.config.is_replicated
+            || self.integrity.damaged.contains_key(&self.segments[index].base);
+        let check =
+            SegmentCheck::new(&self.segments, index, CheckReason::Suspicion, self.epoch_max());
+        (!is_best_copy).then(|| check.for_upload())
     }
 
     /// Makes a check of every segment due.

@@ -215,7 +215,10 @@ impl Log {
             && !self.awaits_recorded_start(out)
             && (self.is_below_start(1) || !self.defer_maintenance())
         {
-            self.stop_cleaning(out);
+            // A repair can take longer than the interval between two deletions.
+            if self.cleaner.repaired_segment().is_none_or(|it| it == self.segments[0].base) {
+                self.stop_cleaning(out);
+            }
             let due = now.mono + self.config.file_delete_delay;
             self.deleter.delete_oldest(&mut self.segments, due, out);
             self.searcher.clear_cache();

@@ -8,6 +8,7 @@ use super::{Handled, Log};
 use crate::aborted_writer::AbortedWriter;
 use crate::config::{Checkpoints, LogParams};
 use crate::index_writer::IndexWriter;
+use crate::integrity::Integrity;
 use crate::lifecycle::{
     Deletion, DeletionProgress, Input, LogState, Operation, Rename, RenameProgress, Truncation,
     TruncationPlan, TruncationProgress, TruncationTarget,
@@ -293,6 +294,9 @@ impl Log {
         self.lifecycle.apply(Input::StartTruncation(Box::new(truncation)));
         let (offset, from) = (plan.offset, if is_full { Offset(0) } else { plan.offset });
         self.searcher = Searcher::new(self.segments.tuning());
+        if is_full {
+            self.integrity = Integrity::default();
+        }
         self.tail.clear();
         self.uploads.cancel();
         self.highest_remote = None;

@@ -148,8 +148,7 @@ impl Log {
     }
 
     fn search_timestamp(&mut self, timestamp: Option<i64>, out: &mut LogEffects) -> Option<Ticket> {
-        let may_search =
-            self.lifecycle.may_open_files() && self.integrity.missing().next().is_none();
+        let may_search = self.lifecycle.may_open_files() && !self.lacks_segments();
         may_search.then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
     }
 

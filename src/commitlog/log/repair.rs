@@ -128,9 +128,9 @@ impl Log {
             self.segments.lower_first_placeholder(base);
             self.integrity.retain(&self.segments);
         }
-        let epoch_max = self.epoch_max();
+        let (epoch_max, is_compacted) = (self.epoch_max(), self.is_compacted());
         let (cleaner, cx) = self.cleaner();
-        cleaner.repair(now, Patch::new(&cx, index, epoch_max), rate, out);
+        cleaner.repair(now, Patch::new(&cx, index, epoch_max, is_compacted), rate, out);
     }
 
     /// Adds the start of [`Log::wanted_range`] to the replacement.
@@ -142,8 +142,24 @@ impl Log {
         events: &mut Vec<LogEvent>,
     ) {
         let (cleaner, cx) = self.cleaner();
-        cleaner.supply(&cx, batches);
+        if let Some(patch) = cleaner.patch_mut() {
+            patch.supply(&cx, batches);
+        }
         self.advance_cleaner(now, out, events);
+    }
+
+    /// Nobody supplies [`Log::wanted_range`]. Returns whether the batches before it are installed.
+    pub fn end_repair_early(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> bool {
+        let has_ended = self.cleaner.patch_mut().is_some_and(Patch::end_early);
+        if has_ended {
+            self.advance_cleaner(now, out, events);
+        }
+        has_ended
     }
 
     /// No replica has these [missing](Log::missing_until) records, so readers skip them as they
@@ -156,8 +172,7 @@ impl Log {
         events: &mut Vec<LogEvent>,
     ) -> bool {
         if self.is_repairing() {
-            let nothing = CopiedBatches { batches: Vec::new(), end: to, aborted: Vec::new() };
-            self.supply(now, nothing, out, events);
+            self.supply(now, CopiedBatches::none_until(to), out, events);
         } else if from == self.log_start_offset() && self.delete_records(now, to, out).is_ok() {
             events.push(LogEvent::LogStartAdvanced { log_start_offset: to });
         } else {
@@ -167,9 +182,13 @@ impl Log {
         true
     }
 
-    /// No replica can supply the records now. The damaged segment stays as it is.
-    pub fn postpone_repair(&mut self, out: &mut LogEffects) {
-        self.integrity.damaged.values_mut().for_each(|it| it.has_failed = true);
+    /// No replica can supply the records now. The damaged segment stays as it is. If that
+    /// `is_lasting`, corruption at `offset` no longer delays compaction and uploads.
+    pub fn postpone_repair(&mut self, offset: Offset, is_lasting: bool, out: &mut LogEffects) {
+        let segment = self.segments.get(self.segments.index_containing(offset));
+        if let Some(damage) = segment.and_then(|it| self.integrity.damaged.get_mut(&it.base)) {
+            damage.has_failed |= is_lasting;
+        }
         if self.is_repairing() {
             self.stop_cleaning(out);
         }

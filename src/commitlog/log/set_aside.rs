@@ -7,8 +7,8 @@ use io_api::FileOutcome;
 
 use super::{Handled, Log};
 use crate::lifecycle::Operation;
-use crate::set_aside::{SetAsideFiles, Transfer};
-use crate::step::{LogEffects, LogEvent};
+use crate::set_aside::{Origin, SetAsideFiles, Transfer};
+use crate::step::{LogEffects, LogEvent, LogStep, Step};
 
 #[derive(Debug)]
 pub(super) struct Committed {
@@ -31,6 +31,13 @@ impl Log {
     pub fn set_truncated_aside(&mut self, offsets: Range<Offset>, files: SetAsideFiles) {
         self.committed =
             Some(Box::new(Committed { offsets: Some(offsets), files, transfer: None }));
+    }
+
+    /// Lets the recovery that has just begun keep the batches that follow an invalid one.
+    pub fn set_corrupt_aside(&mut self, files: SetAsideFiles, high_watermark: Offset) {
+        if let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() {
+            recovery.set_corrupt_aside(files, high_watermark);
+        }
     }
 
     /// Returns whether the next step of the truncation must wait for a transfer.
@@ -56,7 +63,13 @@ impl Log {
                     );
                 }
             }
-            committed.transfer = Transfer::start(now, &committed.files, &self.segments, piece, out);
+            let origin = Origin {
+                directory: self.segments.directory(),
+                partition: self.segments.partition(),
+                tuning: self.segments.tuning(),
+                token: LogStep(Step::SetAside),
+            };
+            committed.transfer = Transfer::start(now, &committed.files, origin, piece, out);
             return committed.transfer.is_some();
         }
         false

@@ -224,6 +224,7 @@ impl Log {
         let aborted = Some(self.aborted.between(segment.base, end)).filter(|it| !it.is_empty());
         let largest_timestamp = segment.largest_timestamp.get().filter(|largest| *largest >= 0);
         SegmentUpload {
+            check: self.upload_check(index),
             description: SegmentDescription {
                 end_offset: end.plus(-1),
                 max_timestamp_ms: largest_timestamp.unwrap_or(segment.modified_ms),

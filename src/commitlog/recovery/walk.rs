@@ -21,6 +21,8 @@ pub(super) struct Walk {
     pub(super) uncached: Option<FileRef>,
     /// The position and length of the last read whose bytes were written again.
     pub(super) rewritten: Option<(u64, u32)>,
+    /// The segment that was last offered to be set aside.
+    pub(super) offered: Option<Offset>,
     pub(super) scanner: Scanner,
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,

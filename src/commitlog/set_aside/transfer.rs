@@ -5,13 +5,13 @@
 //! their loss. A transfer never waits for space.
 
 use std::ops::Range;
+use std::path::Path;
 
-use base::{Now, Offset};
-use io_api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, Tunable};
+use base::{Now, Offset, TopicPartition};
+use io_api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, Tunable, Tuning};
 
 use super::{Reservation, SetAsideFiles};
-use crate::segments::Segments;
-use crate::step::{LogEffects, LogStep, Step};
+use crate::step::{LogEffects, LogStep};
 
 /// The size of a copy's reads, unless many transfers run.
 const CHUNK_BYTES: Tunable = Tunable::new("set-aside chunk", 500, 1 << 20);
@@ -30,10 +30,20 @@ pub(crate) struct Piece {
     pub(crate) is_movable: bool,
 }
 
+/// The log that a piece comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin<'a> {
+    pub(crate) directory: &'a Path,
+    pub(crate) partition: &'a TopicPartition,
+    pub(crate) tuning: Tuning,
+    pub(crate) token: LogStep,
+}
+
 /// It has one effect in flight.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     piece: Piece,
+    token: LogStep,
     reservation: Reservation,
     target: FileRef,
     chunk_bytes: u32,
@@ -61,13 +71,13 @@ impl Transfer {
     pub(crate) fn start(
         now: Now,
         files: &SetAsideFiles,
-        segments: &Segments,
+        Origin { directory, partition, tuning, token }: Origin<'_>,
         piece: Piece,
         out: &mut LogEffects,
     ) -> Option<Self> {
-        let (directory, partition) = (segments.directory().parent()?, segments.partition());
+        let directory = directory.parent()?;
         let bytes = piece.range.len() as u64;
-        let reserved = files.reserve(directory, (partition, piece.base), now.wall_ms, bytes);
+        let reserved = files.reserve(directory, partition, &piece, now.wall_ms);
         let Some(reservation) = reserved else {
             match files.is_unconfirmed() {
                 true => tracing::warn!(%partition, bytes, "no room for unconfirmed records"),
@@ -78,7 +88,10 @@ impl Transfer {
             return None;
         };
         let stage = if reservation.file.bytes == 0 {
-            tracing::error!(%partition, bytes, "{NOT_KEPT}: they exceed corelane.set.aside.bytes");
+            tracing::error!(
+                %partition, bytes,
+                "{NOT_KEPT}: they exceed corelane.set.aside.bytes or the free space"
+            );
             Stage::Emptying
         } else if piece.is_movable {
             Stage::SyncingSegment
@@ -86,8 +99,9 @@ impl Transfer {
             Stage::Reading
         };
         let target = FileRef::new(directory.join(&*reservation.file.name));
-        let chunk_bytes = CHUNK_BYTES.get(segments.tuning());
-        let mut transfer = Self { piece, reservation, target, chunk_bytes, copied: 0, stage };
+        let chunk_bytes = CHUNK_BYTES.get(tuning);
+        let mut transfer =
+            Self { piece, token, reservation, target, chunk_bytes, copied: 0, stage };
         transfer.enter(stage, out);
         Some(transfer)
     }
@@ -100,7 +114,7 @@ impl Transfer {
             }
             FileOutcome::Read(Ok(bytes)) => {
                 self.stage = Stage::Writing(bytes.len() as u32);
-                let (token, file) = (LogStep(Step::SetAside), self.target.clone());
+                let (token, file) = (self.token, self.target.clone());
                 let (position, parts) = (self.copied.into(), vec![bytes]);
                 out.push(FileEffect::Write { token, file, position, parts });
                 return Ok(false);
@@ -148,8 +162,7 @@ impl Transfer {
 
     fn enter(&mut self, stage: Stage, out: &mut LogEffects) {
         self.stage = stage;
-        let (token, log, file) =
-            (LogStep(Step::SetAside), self.piece.log.clone(), self.target.clone());
+        let (token, log, file) = (self.token, self.piece.log.clone(), self.target.clone());
         out.push(match stage {
             Stage::SyncingSegment => FileEffect::Sync { token, file: log },
             Stage::Renaming => {

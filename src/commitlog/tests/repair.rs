@@ -178,6 +178,15 @@ fn a_truncation_keeps_gaps_known_and_a_log_may_start_within_a_missing_batch() {
 
 #[test]
 fn a_restored_marker_aborts_its_transaction_again() {
+    restore_marker(config(), |_| {});
+    // A replica that has compacted the records has no index entry for them either.
+    restore_marker(LogConfig { compact: true, ..config() }, |disk| {
+        disk.files.retain(|path, _| path.extension() != Some("txnindex".as_ref()));
+    });
+}
+
+fn restore_marker(config: LogConfig, change_source: fn(&mut Disk)) {
+    let config = || config.clone();
     let mut source = Bench::create(config());
     let begin = |it: BatchBuilder| it.producer(ProducerId(9), ProducerEpoch(0), 0).transactional();
     for base in [0, 2, 4] {
@@ -189,8 +198,11 @@ fn a_restored_marker_aborts_its_transaction_again() {
         (ControlKey::new(ControlType::Abort).write(), records::end_transaction_marker(0));
     marker.append(&NewRecord { key: Some(&key), value: Some(&value), ..NewRecord::default() });
     source.log.append(source.now, &[appended(&marker.build())]).unwrap();
-    let disk = fill(source).close();
-    let mut bench = Bench::open(without(disk.clone(), &[6]), config(), clean());
+    let mut disk = fill(source).close();
+    let mut damaged = disk.clone();
+    damaged.files.remove(&Bench::path(&format!("{:020}.log", 6)));
+    change_source(&mut disk);
+    let mut bench = Bench::open(damaged, config(), clean());
     check(&mut bench);
     let read = bench.log.read_committed(from(Offset(0)), &mut bench.out);
     assert_eq!(read.unwrap_err(), ReadError::AwaitsRepair);
@@ -215,6 +227,19 @@ fn a_deletion_without_a_checkpoint_is_no_damage() {
             check(&mut bench);
             assert!(!bench.log.has_damaged_segments(), "{:?}", bench.disk.files.keys());
         }
+    }
+}
+
+#[test]
+fn a_deletion_ends_only_the_repair_of_its_own_segment() {
+    let mut bench = Bench::open(without(healthy().close(), &[12]), config(), clean());
+    check(&mut bench);
+    bench.log.start_repair(bench.now, (Offset(12), None), SharedRate::default(), &mut bench.out);
+    for (start, is_repairing) in [(6, true), (18, false)] {
+        bench.run();
+        bench.log.delete_records(bench.now, Offset(start), &mut bench.out).unwrap();
+        bench.run();
+        assert_eq!(bench.log.is_repairing(), is_repairing);
     }
 }
 

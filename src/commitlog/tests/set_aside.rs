@@ -4,7 +4,12 @@ use super::*;
 use crate::SetAsideFiles;
 
 /// Truncates three segments of two committed batches each.
-fn truncate(offset: i64, is_full: bool, batches_max: u64, fault: impl Fn(&mut Disk)) -> Bench {
+fn truncate(
+    offset: i64,
+    is_full: bool,
+    (batches_max, room): (u64, Option<u64>),
+    fault: impl Fn(&mut Disk),
+) -> Bench {
     let size = batch(Offset(0), 1, 10, 1_000).size() as u32;
     let mut bench = Bench::create(LogConfig { segment_bytes: 2 * size, ..LogConfig::default() });
     for _ in 0..6 {
@@ -13,6 +18,7 @@ fn truncate(offset: i64, is_full: bool, batches_max: u64, fault: impl Fn(&mut Di
     }
     fault(&mut bench.disk);
     let files = SetAsideFiles::new(batches_max * u64::from(size));
+    files.set_room(Bench::path("").parent().expect("a log directory"), room);
     bench.log.set_truncated_aside(Offset(offset)..Offset(6), files);
     let start = if is_full { Log::truncate_fully_and_start_at } else { Log::truncate_to };
     start(&mut bench.log, bench.now, Offset(offset), &mut bench.out, &mut bench.events);
@@ -45,7 +51,7 @@ fn removed_batches_are_kept_as_far_as_the_limit_and_the_disk_allow() {
         (1, false, 9, "write", "|23|45"),
     ] {
         let fault = |disk: &mut Disk| disk.failing = Some((refused, IoErrorKind::NoSpace));
-        let mut bench = truncate(offset, is_full, limit, fault);
+        let mut bench = truncate(offset, is_full, (limit, None), fault);
         assert_eq!(bench.events.last(), Some(&LogEvent::CommittedRemoved), "{case:?}");
         bench.disk.failing = None;
         bench.log.finish_truncation(&mut bench.out);
@@ -57,13 +63,18 @@ fn removed_batches_are_kept_as_far_as_the_limit_and_the_disk_allow() {
 }
 
 #[test]
+fn a_copy_does_not_fill_the_disk() {
+    assert_eq!(kept(&truncate(1, false, (9, Some(10)), |_| {}).disk), "|23|45");
+}
+
+#[test]
 fn a_segment_is_not_truncated_if_its_copy_fails() {
     let faults: [fn(&mut Disk); 2] = [
         |disk| disk.failing = Some(("write", IoErrorKind::Other)),
         |disk| disk.false_end = Some((Bench::path("00000000000000000004.log"), 100)),
     ];
     for fault in faults {
-        let bench = truncate(5, false, 9, fault);
+        let bench = truncate(5, false, (9, None), fault);
         assert!(bench.disk.files.keys().any(|it| it.extension() == Some("set-aside".as_ref())));
         assert_eq!((bench.log.state(), bench.disk.batches().len()), (LogState::Failed, 6));
     }
@@ -71,7 +82,7 @@ fn a_segment_is_not_truncated_if_its_copy_fails() {
 
 #[test]
 fn the_files_outlast_a_log_that_is_deleted_before_its_reload() {
-    let mut bench = truncate(1, false, 9, |_| {});
+    let mut bench = truncate(1, false, (9, None), |_| {});
     bench.log.delete(Uuid([1; 16]), &mut bench.out);
     bench.log.finish_truncation(&mut bench.out);
     bench.run();

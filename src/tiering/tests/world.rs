@@ -304,6 +304,7 @@ impl TieringHost for Fake {
         let epoch_start = if self.without_epoch == Some(start) { start + 5 } else { start };
         let description = description(start + 9, &[(0, epoch_start)]);
         let upload = Box::new(SegmentUpload {
+            check: None,
             description: SegmentDescription {
                 event_timestamp_ms: self.now().wall_ms,
                 ..description
@@ -321,6 +322,8 @@ impl TieringHost for Fake {
     fn has_checked_epochs(&self, _: Key, _: Offset) -> bool {
         self.wrong_epochs.is_none()
     }
+
+    fn suspect(&mut self, _: Key, _: Offset) {}
 
     fn check_epochs(&mut self, _: Key, _: Offset) {
         self.wrong_epochs.take_if(|_| !self.is_disk_slow);

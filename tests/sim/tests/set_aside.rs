@@ -161,12 +161,29 @@ fn the_files_expire_on_time_whatever_the_wall_clock_says() {
 }
 
 #[test]
-fn a_directory_that_stays_full_gives_up_the_records_but_not_the_alert() {
-    let mut cluster = diverged(&[]);
-    rejoin(&mut cluster);
-    let full = Fault::Directory(OLD, FIRST_DIRECTORY, Some(DirectoryFault::Full));
-    cluster.runner.inject(full).expect("no node fails");
-    cluster.run_ms(290_000);
-    assert_eq!(durable_offsets(cluster.world().disk(OLD)), LOST);
-    cluster.wait_until("they are emptied", |it| metrics(it) == (2, 0));
+fn a_directory_that_stays_full_gives_up_only_records_that_make_enough_room() {
+    for (reserve, kept_bytes) in [("40", 72), ("1000", 216)] {
+        let mut cluster = diverged(&[("corelane.log.dir.reserve.bytes", reserve)]);
+        rejoin(&mut cluster);
+        let full = Fault::Directory(OLD, FIRST_DIRECTORY, Some(DirectoryFault::Full));
+        cluster.runner.inject(full).expect("no node fails");
+        cluster.run_ms(290_000);
+        assert_eq!(durable_offsets(cluster.world().disk(OLD)), LOST);
+        cluster.run_ms(40_000);
+        assert_eq!(metrics(&mut cluster), (2, kept_bytes));
+    }
+}
+
+#[test]
+fn recovery_keeps_the_records_that_follow_a_corrupt_batch() {
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[OLD], &[("internal.segment.bytes", "250")]);
+    (0..7).for_each(|_| _ = cluster.write("t", ("lost", None)));
+    cluster.stop(OLD);
+    let first = Path::new(FIRST_DIRECTORY).join("t-0/00000000000000000000.log");
+    cluster.world().disk(OLD).flip_bit(&first, 72 + 68);
+    cluster.world().disk(OLD).uninstall(&first.with_extension("index"));
+    cluster.start(OLD);
+    cluster.wait_until("it reports the files", |it| metrics(it) == (3, 6 * 72));
+    assert_eq!(durable_offsets(cluster.world().disk(OLD)), [2, 3, 4, 5, 6]);
 }

@@ -107,6 +107,13 @@ impl TierLogs<'_> {
         }
     }
 
+    /// Has the segment with `offset` checked, because its upload could not read it.
+    pub fn suspect(&mut self, key: PartitionKey, offset: Offset) {
+        if let Some(token) = self.0.serving(key) {
+            self.0.storage.logs_mut().suspect(token, offset);
+        }
+    }
+
     /// Raises the log start offset, at most to the high watermark. Returns whether it has reached
     /// `start`. It is written in the background, so a crash can lower it again.
     pub fn raise_log_start(

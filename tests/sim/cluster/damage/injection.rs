@@ -58,7 +58,7 @@ impl DamageRun {
     }
 
     /// Removes the oldest segments, up to all of them, or any single one. Returns whether the log
-    /// has lost its end, but not its start.
+    /// has lost its end without a trace, but not its start.
     fn remove_segments(&mut self, node: usize, partition: i32, rng: &mut Random) -> bool {
         let world = &mut self.env.world;
         let segments = segments(world.disk(node), partition);
@@ -74,7 +74,7 @@ impl DamageRun {
                 world.disk(node).uninstall(&segment.with_extension(extension));
             }
         }
-        first > 0 && last + 1 == segments.len()
+        with_indexes && first > 0 && last + 1 == segments.len()
     }
 
     /// Returns whether the bit is in the length of a batch, which can then look torn.

@@ -140,6 +140,7 @@ impl<'a> SegmentCopy<'a> {
         aborted: &[AbortedTransaction],
     ) -> SegmentUpload {
         SegmentUpload {
+            check: None,
             description: self.description.clone(),
             log: Part::Bytes(Bytes::new()),
             offset_index: Part::Bytes(offsets),

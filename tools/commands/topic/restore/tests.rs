@@ -65,6 +65,7 @@ impl Bucket {
         self.uploads += 1;
         let history = Vec::from_iter(history.iter().map(|it| (LeaderEpoch(it.0), Offset(it.1))));
         let upload = SegmentUpload {
+            check: None,
             description: SegmentDescription {
                 end_offset: Offset(offsets.end - 1),
                 max_timestamp_ms: timestamp,

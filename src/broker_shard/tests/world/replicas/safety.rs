@@ -10,13 +10,16 @@ const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
     /// A byte of the partition leader epoch, which the CRC does not cover.
     const EPOCH_BYTE: usize = 14;
-    let (mut world, leader, [follower, _]) = Brokers::running("");
+    let (mut world, leader, [follower, other]) = Brokers::running("");
     let before = world.log_of(leader);
     world.crash_with(follower, Crash::Kill);
     fence(&world.cluster, NodeId(id_of(follower)));
     // A batch of this size is sent from the file.
     assert_eq!(world.produce(&"x".repeat(10_000)), Some(1));
-    world.fake.disk(leader).flip_bit(Path::new(SEGMENT), before.len() + EPOCH_BYTE);
+    // With an intact copy, the leader would repair its own at once.
+    for node in [leader, other] {
+        world.fake.disk(node).flip_bit(Path::new(SEGMENT), before.len() + EPOCH_BYTE);
+    }
     world.start(follower);
     world.pause(Duration::from_secs(2));
     assert_eq!(world.log_of(follower).len(), before.len());

@@ -7,6 +7,7 @@ mod metadata_log;
 mod offline_partitions;
 mod producers;
 mod quorum;
+mod repair;
 mod replication;
 mod topics;
 mod transactions;

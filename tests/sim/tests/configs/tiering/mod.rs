@@ -1,5 +1,6 @@
 //! Configs of tiered storage.
 
+mod damage;
 mod limits;
 mod reads;
 mod tasks;
