@@ -7,12 +7,13 @@ use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
-use cluster_state::{CopyStatus, LogDir, Traffic};
+use cluster_state::CopyStatus;
 use io_api::Space;
 use network::descriptor;
 use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use protocol::extensions::{COPY_STATUS_TAG, DAMAGE_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
 use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
     UnknownTags,
@@ -41,7 +42,7 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeLogDirsRequest = frame.body()?;
-    if request.unknown_tags.0.iter().any(|(tag, _)| *tag == Traffic::TAG) {
+    if request.unknown_tags.0.iter().any(|(tag, _)| *tag == TRAFFIC_TAG) {
         traffic::handle(exchange);
         return Ok(());
     }
@@ -133,7 +134,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         if requested {
             let status = size.tiering.as_deref().filter(|_| state.has_tags);
             let damage = (state.has_tags && (size.is_damaged || size.is_checking))
-                .then(|| (LogDir::DAMAGE_TAG, Bytes::from(vec![u8::from(size.is_damaged)])));
+                .then(|| (DAMAGE_TAG, Bytes::from(vec![u8::from(size.is_damaged)])));
             topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
@@ -157,7 +158,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     // Only the broker knows its reserve, and whether a write has failed despite free space.
     let is_full = exchange.node.directories.get(index).is_some_and(|it| it.space.is_full());
-    let full_tag = (is_full && state.has_tags).then(|| (LogDir::FULL_TAG, Bytes::new()));
+    let full_tag = (is_full && state.has_tags).then(|| (FULL_DIRECTORY_TAG, Bytes::new()));
     DescribeLogDirsResult {
         log_dir,
         topics: topics.collect(),
@@ -179,5 +180,5 @@ fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
         cause: partition.cause().map(str::to_owned),
         error: partition.error.as_deref().map(str::to_owned),
     };
-    (CopyStatus::TAG, status.encode().into())
+    (COPY_STATUS_TAG, status.encode().into())
 }

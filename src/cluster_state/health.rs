@@ -186,15 +186,6 @@ impl Replication {
     }
 }
 
-impl LogDir {
-    /// The tagged field of DescribeLogDirs by which Corelane marks a full directory. Other clients
-    /// skip it, and Kafka counts its tags from 0.
-    pub const FULL_TAG: u32 = 10_406;
-    /// The tagged field of a partition there: an INT8 that is 1 if the replica is damaged, and 0 if
-    /// it only has pending checks.
-    pub const DAMAGE_TAG: u32 = 10_408;
-}
-
 impl Nodes {
     /// For a caller that has only the metadata, and takes these brokers to be up.
     pub fn of_unfenced(brokers: Vec<i32>) -> Self {

@@ -29,8 +29,6 @@ pub struct CopyStatus {
 }
 
 impl CopyStatus {
-    /// The tagged field that carries it. Other clients skip it, and Kafka counts its tags from 0.
-    pub const TAG: u32 = 10_405;
     /// A response can repeat one message for thousands of partitions.
     const ERROR_BYTES_MAX: usize = 400;
 

@@ -32,9 +32,6 @@ pub struct TrafficRates {
 }
 
 impl Traffic {
-    /// The tagged field of DescribeLogDirs that asks for it and carries it. Kafka skips it.
-    pub const TAG: u32 = 10_407;
-
     /// A line with the broker's time and the interval, and one for each point. Later versions may
     /// add numbers to a line.
     pub fn encode(&self, now_ms: i64, interval_ms: i64) -> String {

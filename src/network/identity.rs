@@ -4,11 +4,9 @@
 //! That id is random, and only the metadata log has it. Kafka ignores the field.
 
 use base::{NodeId, Uuid};
+use protocol::extensions::IDENTITY_TAG;
 use protocol::{ApiKey, ApiVersionsRequest, RequestFrame, UnknownTags};
 use quota::Standing;
-
-/// The tagged field of ApiVersions: the node id and the incarnation id.
-const IDENTITY_TAG: u32 = 10_002;
 
 /// One process of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

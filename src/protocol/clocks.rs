@@ -4,10 +4,7 @@
 
 use base::wire::{Reader, UnknownTags, Writer};
 
-/// In the request and the response of a Fetch of the metadata log.
-const FETCH_TAG: u32 = 10_009;
-/// In the response of DescribeQuorum.
-const SKEWS_TAG: u32 = 10_410;
+use crate::extensions::{CLOCK_SKEWS_TAG, CLOCK_TAG};
 
 /// The field of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +86,7 @@ impl ClockVerdict {
 impl ClockSkew {
     /// The complete entries of the field.
     pub fn read_all(tags: &UnknownTags) -> Vec<Self> {
-        let Some(mut reader) = field(tags, SKEWS_TAG) else { return Vec::new() };
+        let Some(mut reader) = field(tags, CLOCK_SKEWS_TAG) else { return Vec::new() };
         let next = || Some(Self { node: reader.i32().ok()?, ahead_ms: reader.i64().ok()? });
         std::iter::from_fn(next).collect()
     }
@@ -104,12 +101,12 @@ impl ClockSkew {
             writer.i32(skew.node);
             writer.i64(skew.ahead_ms);
         }
-        add_field(tags, SKEWS_TAG, writer);
+        add_field(tags, CLOCK_SKEWS_TAG, writer);
     }
 }
 
 fn read_time(tags: &UnknownTags) -> Option<(i8, i64)> {
-    let mut reader = field(tags, FETCH_TAG)?;
+    let mut reader = field(tags, CLOCK_TAG)?;
     Some((reader.i8().ok()?, reader.i64().ok()?))
 }
 
@@ -117,7 +114,7 @@ fn write_time(tags: &mut UnknownTags, code: i8, wall_ms: i64) {
     let mut writer = Writer::with_capacity(9);
     writer.i8(code);
     writer.i64(wall_ms);
-    add_field(tags, FETCH_TAG, writer);
+    add_field(tags, CLOCK_TAG, writer);
 }
 
 fn field(tags: &UnknownTags, tag: u32) -> Option<Reader> {

@@ -13,6 +13,7 @@ mod api_key;
 pub mod clocks;
 mod coordinator;
 mod error_code;
+pub mod extensions;
 mod families;
 mod frame;
 mod messages;
@@ -26,29 +27,13 @@ mod throttle;
 /// other.
 pub const SOFTWARE_NAME: &str = "corelane";
 
-/// An empty tagged field on a partition of AlterPartition, by which the sender asks to leave the
-/// ISR. A controller that ignores the field rejects that change with INVALID_REQUEST.
-pub const RESIGNATION_TAG: u32 = 10_000;
-
-/// A tagged field on a partition of AlterPartition from a leader with a damaged log. It is the
-/// INT32 id of the in-sync replica that should lead instead. The ISR is unchanged.
-pub const HANDOVER_TAG: u32 = 10_007;
-
-/// A tagged field on a topic of DescribeProducers, which asks the broker to check its logs instead.
-/// It has the INT64 offset that a follower could not copy, or is empty for all segments. The
-/// response has the empty field at its top level.
-pub const VERIFY_TAG: u32 = 10_008;
-
-/// The tagged field of streaming replication. In an ApiVersions response it is empty, and offers
-/// streaming. In a Fetch it counts the responses that the follower has received in its stream.
-pub const STREAMING_TAG: u32 = 10_003;
-
 pub use api_key::{ApiKey, Listener, Request};
 pub use base::wire::{
     DecodeError, EncodeError, Encoded, Message, Part, Reader, Records, Str, UnknownTags, Writer,
     static_str,
 };
 pub use error_code::ErrorCode;
+pub use extensions::{HANDOVER_TAG, RESIGNATION_TAG, STREAMING_TAG, VERIFY_TAG};
 pub use families::{
     GroupRecord, MetadataRecord, RemoteStorageRecord, ShareRecord, TransactionRecord,
 };

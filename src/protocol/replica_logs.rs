@@ -6,11 +6,9 @@
 use base::wire::{Reader, UnknownTags, Writer};
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
+use crate::extensions::{LOG_REPORT_TAG, OFFLINE_PARTITIONS_TAG};
 use crate::tagged_field::{add, array, find, variant};
 
-/// Each is the tag in both the request and the response. Another format needs another tag.
-const HEARTBEAT_TAG: u32 = 10_005;
-const DESCRIBE_TAG: u32 = 10_006;
 /// The most partitions in one request. A heartbeat stays below 75 KiB.
 pub const PARTITIONS_MAX: usize = 512;
 /// The most leader epochs in a [`LogSummary`].
@@ -141,7 +139,7 @@ impl LogReport {
     /// The reports in a heartbeat request. `None` if the broker sends none, not even an empty list.
     /// An invalid field counts as an empty list.
     pub fn read(tags: &UnknownTags) -> Option<Vec<Self>> {
-        let reports = array(&mut find(tags, HEARTBEAT_TAG, ELEMENTS_MAX)?, |it| {
+        let reports = array(&mut find(tags, LOG_REPORT_TAG, ELEMENTS_MAX)?, |it| {
             Some(Self {
                 partition: read_partition(it)?,
                 leader_epoch: LeaderEpoch(it.i32().ok()?),
@@ -161,20 +159,20 @@ impl LogReport {
             writer.bool(report.log.is_some());
             report.log.iter().for_each(|log| log.write(&mut writer));
         }
-        add(tags, HEARTBEAT_TAG, writer);
+        add(tags, LOG_REPORT_TAG, writer);
     }
 
     /// The metadata offset at which the responding controller became active, if it takes reports.
     /// It has none of those that were sent before.
     pub fn read_activation(tags: &UnknownTags) -> Option<Offset> {
-        find(tags, HEARTBEAT_TAG, 0)?.i64().ok().map(Offset)
+        find(tags, LOG_REPORT_TAG, 0)?.i64().ok().map(Offset)
     }
 
     /// Adds that offset to a heartbeat response.
     pub fn write_activation(activation: Offset, tags: &mut UnknownTags) {
         let mut writer = Writer::with_capacity(8);
         writer.i64(activation.0);
-        add(tags, HEARTBEAT_TAG, writer);
+        add(tags, LOG_REPORT_TAG, writer);
     }
 }
 
@@ -208,7 +206,7 @@ impl ReplicaState {
 impl OfflinePartition {
     /// The partitions in a DescribeQuorum request. `None` if the field is absent or invalid.
     pub fn read_request(tags: &UnknownTags) -> Option<Vec<PartitionId>> {
-        array(&mut find(tags, DESCRIBE_TAG, PARTITIONS_MAX)?, read_partition)
+        array(&mut find(tags, OFFLINE_PARTITIONS_TAG, PARTITIONS_MAX)?, read_partition)
     }
 
     /// Adds the field to a request, for at most [`PARTITIONS_MAX`] partitions.
@@ -216,12 +214,12 @@ impl OfflinePartition {
         let mut writer = Writer::with_capacity(2 + 20 * partitions.len());
         writer.array(partitions.len(), true, "partitions");
         partitions.iter().for_each(|it| write_partition(*it, &mut writer));
-        add(tags, DESCRIBE_TAG, writer);
+        add(tags, OFFLINE_PARTITIONS_TAG, writer);
     }
 
     /// The descriptions in a response. `None` if the field is absent or invalid.
     pub fn read(tags: &UnknownTags) -> Option<Vec<Self>> {
-        array(&mut find(tags, DESCRIBE_TAG, ELEMENTS_MAX)?, |it| {
+        array(&mut find(tags, OFFLINE_PARTITIONS_TAG, ELEMENTS_MAX)?, |it| {
             Some(Self {
                 partition: read_partition(it)?,
                 choice: NodeId(it.i32().ok()?),
@@ -246,7 +244,7 @@ impl OfflinePartition {
                 state.write(&mut writer);
             }
         }
-        add(tags, DESCRIBE_TAG, writer);
+        add(tags, OFFLINE_PARTITIONS_TAG, writer);
     }
 }
 

@@ -5,10 +5,9 @@
 
 use base::wire::{Reader, UnknownTags, Writer};
 
+use crate::extensions::SAFE_STOP_TAG;
 use crate::tagged_field::{add, array, find, variant};
 
-/// The tag in both the request and the response. Another format needs another tag.
-const TAG: u32 = 10_004;
 /// The most lines that a response can have.
 const LINES_MAX: usize = 64;
 
@@ -90,7 +89,7 @@ impl StopRequest {
         for number in [self.mode as u32, self.settle_seconds, self.min_isr] {
             writer.unsigned_varint(number);
         }
-        add(tags, TAG, writer);
+        add(tags, SAFE_STOP_TAG, writer);
     }
 }
 
@@ -122,12 +121,12 @@ impl StopResponse {
             writer.array(lines.len(), true, "lines");
             lines.iter().for_each(|line| writer.string(line, true, "line"));
         }
-        add(tags, TAG, writer);
+        add(tags, SAFE_STOP_TAG, writer);
     }
 }
 
 fn field(tags: &UnknownTags) -> Option<Reader> {
-    find(tags, TAG, LINES_MAX)
+    find(tags, SAFE_STOP_TAG, LINES_MAX)
 }
 
 fn lines(reader: &mut Reader) -> Option<Vec<String>> {

@@ -8,6 +8,7 @@ use client::{Client, Error, ErrorKind, Result, succeeded};
 use cluster_state::{CopyStatus, LogOffsets, OpenProducer, PartitionId, Tiers};
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::describe_producers_request::TopicRequest;
+use protocol::extensions::COPY_STATUS_TAG;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{DescribeProducersRequest, ErrorCode, ListOffsetsRequest, Str};
 
@@ -78,7 +79,7 @@ pub(crate) fn replicas(directories: &[DescribeLogDirsResult]) -> SortedMap<Parti
         for topic in &directory.topics {
             let name = Arc::<str>::from(&*topic.name);
             for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let status = it.unknown_tags.0.iter().find(|(tag, _)| *tag == CopyStatus::TAG);
+                let status = it.unknown_tags.0.iter().find(|(tag, _)| *tag == COPY_STATUS_TAG);
                 let replica = Replica {
                     size_bytes: it.partition_size.max(0).unsigned_abs(),
                     usable_bytes: directory.usable_bytes.try_into().ok(),

@@ -9,6 +9,7 @@ use cluster_state::LogDir;
 use protocol::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use protocol::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
+use protocol::extensions::{DAMAGE_TAG, FULL_DIRECTORY_TAG};
 use protocol::{
     ApiVersionsResponse, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode, MetadataRequest,
 };
@@ -74,7 +75,7 @@ pub fn log_dirs(
 /// Whether a directory takes no records for lack of space. Kafka has no such state, and takes the
 /// directory offline at its next write.
 pub fn is_full(directory: &DescribeLogDirsResult) -> bool {
-    directory.unknown_tags.0.iter().any(|(tag, _)| *tag == LogDir::FULL_TAG)
+    directory.unknown_tags.0.iter().any(|(tag, _)| *tag == FULL_DIRECTORY_TAG)
         || (directory.usable_bytes == 0 && directory.total_bytes > 0)
 }
 
@@ -86,10 +87,7 @@ pub fn log_dir(directory: &DescribeLogDirsResult) -> LogDir {
     };
     let is_full = is_full(directory);
     let damaged = logs().filter(|(_, log)| {
-        log.unknown_tags
-            .0
-            .iter()
-            .any(|(tag, it)| *tag == LogDir::DAMAGE_TAG && it.starts_with(&[1]))
+        log.unknown_tags.0.iter().any(|(tag, it)| *tag == DAMAGE_TAG && it.starts_with(&[1]))
     });
     let blocked = logs().filter(|(_, log)| is_full && !log.is_future_key);
     LogDir {

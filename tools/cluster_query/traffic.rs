@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use client::{Client, Result};
 use cluster_state::Traffic;
+use protocol::extensions::TRAFFIC_TAG;
 use protocol::{DescribeLogDirsRequest, UnknownTags};
 
 /// The first version with tagged fields.
@@ -15,10 +16,10 @@ pub(crate) fn traffic(client: &mut Client) -> Result<Option<Traffic>> {
     if !client.version::<DescribeLogDirsRequest>().is_ok_and(|it| it >= VERSION_MIN) {
         return Ok(None);
     }
-    let unknown_tags = UnknownTags(vec![(Traffic::TAG, Bytes::new())]);
+    let unknown_tags = UnknownTags(vec![(TRAFFIC_TAG, Bytes::new())]);
     let response =
         client.call(&DescribeLogDirsRequest { topics: Some(Vec::new()), unknown_tags })?;
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
-    let field = response.unknown_tags.0.iter().find(|(tag, _)| *tag == Traffic::TAG);
+    let field = response.unknown_tags.0.iter().find(|(tag, _)| *tag == TRAFFIC_TAG);
     Ok(field.and_then(|(_, field)| Traffic::decode(field, now_ms)))
 }

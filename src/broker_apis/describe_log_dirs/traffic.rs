@@ -3,6 +3,7 @@
 use base::{ShardId, SortedMap};
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use cluster_state::{Traffic, TrafficRates};
+use protocol::extensions::TRAFFIC_TAG;
 use protocol::{DescribeLogDirsRequest, DescribeLogDirsResponse, UnknownTags};
 use shard_messages::typed::RecentTraffic;
 use telemetry::{TRAFFIC_INTERVAL_MS, TrafficCounters, TrafficSample};
@@ -48,7 +49,7 @@ impl Continuation for DescribeTraffic {
         let points = points.map(|((_, from), (time_ms, to))| (*time_ms, rates(from.1, to.1)));
         let traffic = Traffic { points: points.collect() };
         let field = traffic.encode(exchange.cx.now.wall_ms, TRAFFIC_INTERVAL_MS);
-        let unknown_tags = UnknownTags(vec![(Traffic::TAG, field.into())]);
+        let unknown_tags = UnknownTags(vec![(TRAFFIC_TAG, field.into())]);
         let response = DescribeLogDirsResponse { unknown_tags, ..Default::default() };
         exchange.respond::<DescribeLogDirsRequest>(&response);
     }

@@ -5,9 +5,8 @@
 use base::wire::{DecodeError, Reader, Writer};
 use base::{PartitionIndex, TopicId, Uuid};
 use protocol::UnknownTags;
+use protocol::extensions::BALANCING_TAG;
 
-/// The tag in both the request and the response. Another format needs another tag.
-const TAG: u32 = 10_001;
 /// Keeps a heartbeat below 64 KiB.
 pub const LOGS_PER_PAGE: usize = 2_048;
 /// Sizes are capped, so that their sums cannot overflow.
@@ -147,13 +146,13 @@ impl Page {
 }
 
 fn field(tags: &UnknownTags) -> Option<Reader> {
-    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == TAG)?.1.clone());
+    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == BALANCING_TAG)?.1.clone());
     reader.limit_elements(2 * LOGS_PER_PAGE);
     Some(reader)
 }
 
 fn add_field(tags: &mut UnknownTags, writer: Writer) {
-    tags.0.push((TAG, writer.into_bytes().expect("the arrays are short")));
+    tags.0.push((BALANCING_TAG, writer.into_bytes().expect("the arrays are short")));
 }
 
 fn array<T>(

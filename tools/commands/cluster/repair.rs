@@ -5,8 +5,8 @@ use clap::Args;
 use client::error::{check, omitted};
 use client::session::by_topic;
 use client::{Client, Error, ErrorKind, Result};
-use cluster_state::LogDir;
 use protocol::describe_producers_request::TopicRequest;
+use protocol::extensions::DAMAGE_TAG;
 use protocol::{DescribeProducersRequest, UnknownTags, VERIFY_TAG};
 
 use super::Scope;
@@ -97,7 +97,7 @@ fn states(client: &mut Client, partitions: &[Partition]) -> Result<States> {
     for topic in cluster_query::log_dirs(client, Some(partitions))?.iter().flat_map(|it| &it.topics)
     {
         for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-            let field = it.unknown_tags.0.iter().find(|(tag, _)| *tag == LogDir::DAMAGE_TAG);
+            let field = it.unknown_tags.0.iter().find(|(tag, _)| *tag == DAMAGE_TAG);
             let state =
                 field.map(|(_, it)| if it.starts_with(&[1]) { "damaged" } else { "checking" });
             states.insert((topic.name.clone(), it.partition_index), Ok(state));
