@@ -134,7 +134,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         if requested {
             let status = size.tiering.as_deref().filter(|_| state.has_tags);
             let damage = (state.has_tags && (size.is_damaged || size.is_checking))
-                .then(|| (DAMAGE_TAG, Bytes::from(vec![u8::from(size.is_damaged)])));
+                .then(|| damage_field(size.is_damaged));
             topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
@@ -170,6 +170,11 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
     }
 }
 
+/// The tagged field of a replica that is damaged, or else has pending checks.
+fn damage_field(is_damaged: bool) -> (u32, Bytes) {
+    (DAMAGE_TAG, Bytes::from(vec![u8::from(is_damaged)]))
+}
+
 /// The tagged field from which the console and `topic describe` learn the cause of a copy lag.
 fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
     let status = CopyStatus {
@@ -181,4 +186,15 @@ fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
         error: partition.error.as_deref().map(str::to_owned),
     };
     (COPY_STATUS_TAG, status.encode().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_is_written_as_its_stored_bytes() {
+        assert_eq!(damage_field(false), (10_408, Bytes::from_static(&[0])));
+        assert_eq!(damage_field(true), (10_408, Bytes::from_static(&[1])));
+    }
 }

@@ -290,3 +290,21 @@ fn received_fetch_responses_agree() {
         });
     });
 }
+
+#[test]
+fn the_count_of_a_stream_matches_its_stored_bytes() {
+    // The request ends with the tag 10003, the size and the count.
+    const STORED: &[u8] = &[0x93, 0x4e, 4, 1, 2, 3, 4];
+    let version = latest::<FetchRequest>();
+    for_each_case(version, version, |values, version, encoder| {
+        let (session, received) = (values.session(), Some(0x0102_0304));
+        let fetch = ReplicaFetch { received, ..values.replica_fetch(&session) };
+        assert!(fetch.encode((version, CORRELATION_ID), "", encoder).unwrap().ends_with(STORED));
+        let body = fetch.to_request().to_bytes(version).unwrap();
+        assert!(body.ends_with(STORED));
+        let (body, mut flat) = (Reader::new(body), Fetch::default());
+        assert!(flat.read(&body, version).is_some());
+        let (request, _) = generated::<FetchRequest>(&body, version).unwrap();
+        assert_eq!([flat.received, Fetch::of(&request, version).received], [received; 2]);
+    });
+}

@@ -54,3 +54,27 @@ impl CopyStatus {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_status_matches_its_stored_bytes() {
+        for (cause, error, stored) in [
+            (None, None, "10\n2\n30\n4\n\n"),
+            (Some("cause"), Some("an error"), "10\n2\n30\n4\ncause\nan error"),
+        ] {
+            let status = CopyStatus {
+                remote_bytes: 10,
+                remote_segments: 2,
+                lag_bytes: 30,
+                lag_segments: 4,
+                cause: cause.map(str::to_owned),
+                error: error.map(str::to_owned),
+            };
+            assert_eq!(status.encode(), stored);
+            assert_eq!(CopyStatus::decode(stored.as_bytes()), Some(status));
+        }
+    }
+}

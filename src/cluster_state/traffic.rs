@@ -133,4 +133,20 @@ mod tests {
         let records = Vec::from_iter(total.points.values().map(|it| it.records_in as u64));
         assert_eq!((total.span(), records), (Some((2_000, 12_000)), vec![3, 3, 2, 2, 2, 2]));
     }
+
+    #[test]
+    fn traffic_matches_its_stored_bytes() {
+        let stored = "15000 2000\n12000 0 0 0 0 0\n14000 1 2.5 3 4 5";
+        let rates = TrafficRates {
+            records_in: 1.0,
+            bytes_in: 2.5,
+            bytes_out: 3.0,
+            replication_bytes_out: 4.0,
+            produce_errors: 5.0,
+        };
+        let points = SortedMap::from_iter([(12_000, TrafficRates::default()), (14_000, rates)]);
+        let traffic = Traffic { points };
+        assert_eq!(traffic.encode(15_000, 2_000), stored);
+        assert_eq!(Traffic::decode(stored.as_bytes(), 15_000), Some(traffic));
+    }
 }

@@ -239,3 +239,16 @@ fn validate(
     };
     if new_isr.iter().all(is_eligible) { Ok(()) } else { Err(ErrorCode::INELIGIBLE_REPLICA) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_is_read_from_its_stored_bytes() {
+        let mut request = PartitionRequest::default();
+        assert_eq!(successor(&request), None);
+        request.unknown_tags.0.push((10_007, bytes::Bytes::from_static(&[0, 0, 1, 2])));
+        assert_eq!(successor(&request), Some(NodeId(0x0102)));
+    }
+}

@@ -99,3 +99,19 @@ impl Identity {
 /// Why a connection on probation is closed.
 pub(crate) const FAILED_PROBATION: &str =
     "it is over a connection limit, and has not proved that it belongs to a broker";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_identity_matches_its_stored_bytes() {
+        let identity = BrokerIdentity { node: NodeId(7), incarnation: Uuid(*b"abcdefghijklmnop") };
+        let unknown_tags =
+            UnknownTags(vec![(10_002, b"\0\0\0\x07abcdefghijklmnop".to_vec().into())]);
+        assert_eq!(identity.tags(), unknown_tags);
+        let request = ApiVersionsRequest { unknown_tags, ..Default::default() };
+        let frame = RequestFrame::of(1, None, 3, &request).unwrap();
+        assert_eq!(BrokerIdentity::claimed_by(&frame), Some(identity));
+    }
+}

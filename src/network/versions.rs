@@ -38,3 +38,16 @@ impl PeerVersions {
         *self.versions.as_ref()?.get(api_key as usize)?
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_of_streaming_is_read_from_its_stored_bytes() {
+        let mut response = ApiVersionsResponse::default();
+        assert!(!PeerVersions::of(&response).offers_streaming);
+        response.unknown_tags.0.push((10_003, bytes::Bytes::new()));
+        assert!(PeerVersions::of(&response).offers_streaming);
+    }
+}

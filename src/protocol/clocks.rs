@@ -124,3 +124,45 @@ fn field(tags: &UnknownTags, tag: u32) -> Option<Reader> {
 fn add_field(tags: &mut UnknownTags, tag: u32, writer: Writer) {
     tags.0.push((tag, writer.into_bytes().expect("numbers always encode")));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tagged_field::assert_writes;
+
+    #[test]
+    fn a_clock_report_matches_its_stored_bytes() {
+        for (is_confirmed, code) in [(false, 0), (true, 1)] {
+            let report = ClockReport { wall_ms: 0x0102_0304_0506, is_confirmed };
+            let stored =
+                assert_writes(10_009, &[code, 0, 0, 1, 2, 3, 4, 5, 6], |it| report.write(it));
+            assert_eq!(ClockReport::read(&stored), Some(report));
+        }
+    }
+
+    #[test]
+    fn a_clock_verdict_matches_its_stored_bytes() {
+        let cases: [(ClockVerdict, [u8; 9]); 4] = [
+            (ClockVerdict::Pending, [0, 255, 255, 255, 255, 255, 255, 255, 255]),
+            (ClockVerdict::Alone, [1, 255, 255, 255, 255, 255, 255, 255, 255]),
+            (ClockVerdict::Majority(0x0102), [2, 0, 0, 0, 0, 0, 0, 1, 2]),
+            (ClockVerdict::Split(0x0304), [3, 0, 0, 0, 0, 0, 0, 3, 4]),
+        ];
+        for (verdict, bytes) in cases {
+            let stored = assert_writes(10_009, &bytes, |it| verdict.write(it));
+            assert_eq!(ClockVerdict::read(&stored), verdict);
+        }
+    }
+
+    #[test]
+    fn clock_skews_match_their_stored_bytes() {
+        let skews = [ClockSkew { node: 1, ahead_ms: 0x0203 }, ClockSkew { node: 4, ahead_ms: -2 }];
+        let entries: [[u8; 12]; 2] = [
+            [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 2, 3],
+            [0, 0, 0, 4, 255, 255, 255, 255, 255, 255, 255, 254],
+        ];
+        let stored =
+            assert_writes(10_410, entries.as_flattened(), |it| ClockSkew::write_all(&skews, it));
+        assert_eq!(ClockSkew::read_all(&stored), skews);
+    }
+}

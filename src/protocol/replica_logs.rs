@@ -262,6 +262,7 @@ mod tests {
     use base::Uuid;
 
     use super::*;
+    use crate::tagged_field::assert_writes;
 
     const PARTITION: PartitionId = (Uuid([9; 16]), PartitionIndex(1));
 
@@ -325,6 +326,47 @@ mod tests {
             let mut tags = UnknownTags::default();
             OfflinePartition::write_request(&vec![PARTITION; count], &mut tags);
             assert_eq!(OfflinePartition::read_request(&tags).map(|it| it.len()), expected);
+        }
+    }
+
+    #[test]
+    fn an_activation_matches_its_stored_bytes() {
+        let (offset, bytes) = (Offset(0x0102), [0, 0, 0, 0, 0, 0, 1, 2]);
+        let stored = assert_writes(10_005, &bytes, |it| LogReport::write_activation(offset, it));
+        assert_eq!(LogReport::read_activation(&stored), Some(offset));
+    }
+
+    #[test]
+    fn a_request_for_descriptions_matches_its_stored_bytes() {
+        let parts: &[&[u8]] = &[&[2], &[9; 16], &[0, 0, 0, 1]];
+        let stored = assert_writes(10_006, &parts.concat(), |it| {
+            OfflinePartition::write_request(&[PARTITION], it);
+        });
+        assert_eq!(OfflinePartition::read_request(&stored), Some(vec![PARTITION]));
+    }
+
+    #[test]
+    fn a_description_matches_its_stored_bytes() {
+        use Integrity::{Intact, Lost, Unverified};
+        use ReplicaState::{Absent, Loading, Reported, Unreported};
+        for (integrity, code) in [(Lost, 0), (Unverified, 1), (Intact, 2)] {
+            let summary = LogSummary { integrity, is_damaged: true, ..log(&[(6, 7)], 8) };
+            let states = [Absent, Loading, Unreported, Reported(summary)];
+            let replicas = (1..).zip(states).map(|(id, it)| (NodeId(id), id == 1, it)).collect();
+            let all = vec![OfflinePartition { partition: PARTITION, choice: NodeId(4), replicas }];
+            let parts: &[&[u8]] = &[
+                &[2],
+                &[9; 16],
+                &[0, 0, 0, 1, 0, 0, 0, 4],
+                // The four replicas follow.
+                &[5, 0, 0, 0, 1, 1, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 3, 0, 2, 0, 0, 0, 4, 0, 3],
+                // The last one has a log.
+                &[code, 1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 8],
+                &[2, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7],
+            ];
+            let stored =
+                assert_writes(10_006, &parts.concat(), |it| OfflinePartition::write(&all, it));
+            assert_eq!(OfflinePartition::read(&stored), Some(all));
         }
     }
 }

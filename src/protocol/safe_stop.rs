@@ -132,3 +132,37 @@ fn field(tags: &UnknownTags) -> Option<Reader> {
 fn lines(reader: &mut Reader) -> Option<Vec<String>> {
     array(reader, |it| Some(it.string(true, "line").ok()?.to_string()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tagged_field::assert_writes;
+
+    #[test]
+    fn a_stop_request_matches_its_stored_bytes() {
+        for (mode, code) in [(StopMode::Permit, 0), (StopMode::DryRun, 1), (StopMode::Removal, 2)] {
+            let cluster_id = "id".to_owned();
+            let request =
+                StopRequest { cluster_id, node: 7, mode, settle_seconds: 300, min_isr: 4 };
+            let bytes = [3, b'i', b'd', 0, 0, 0, 7, code, 0xac, 0x02, 4];
+            let stored = assert_writes(10_004, &bytes, |it| request.write(it));
+            assert_eq!(StopRequest::read(&stored), Some(request));
+        }
+    }
+
+    #[test]
+    fn a_stop_response_matches_its_stored_bytes() {
+        use StopVerdict::{Confirming, Safe, Unsafe};
+        for (verdict, code) in [(Unsafe, 0), (Confirming, 1), (Safe, 2)] {
+            let response = StopResponse {
+                verdict,
+                expires_in_ms: 60_000,
+                obstacles: vec!["a".into(), "bc".into()],
+                warnings: vec!["d".into()],
+            };
+            let bytes = [code, 0xe0, 0xd4, 0x03, 3, 2, b'a', 3, b'b', b'c', 2, 2, b'd'];
+            let stored = assert_writes(10_004, &bytes, |it| response.write(it));
+            assert_eq!(StopResponse::read(&stored), Some(response));
+        }
+    }
+}

@@ -26,3 +26,18 @@ pub(crate) fn array<T>(
 ) -> Option<Vec<T>> {
     (0..reader.array(true, "elements").ok()?).map(|_| element(reader)).collect()
 }
+
+/// Asserts that `write` adds exactly this field, and returns the field for a test of its decoder.
+#[cfg(test)]
+#[track_caller]
+pub(crate) fn assert_writes(
+    tag: u32,
+    bytes: &[u8],
+    write: impl FnOnce(&mut UnknownTags),
+) -> UnknownTags {
+    let stored = UnknownTags(vec![(tag, bytes.to_vec().into())]);
+    let mut written = UnknownTags::default();
+    write(&mut written);
+    assert_eq!(written, stored);
+    stored
+}

@@ -131,3 +131,28 @@ pub(crate) fn refusal<T>(result: Result<T>) -> Result<Result<T>> {
         result => Ok(result),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use protocol::UnknownTags;
+    use protocol::describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsTopic};
+
+    use super::*;
+
+    #[test]
+    fn a_full_directory_and_damage_are_read_from_their_stored_bytes() {
+        let log = |partition_index, bytes: &'static [u8]| DescribeLogDirsPartition {
+            partition_index,
+            unknown_tags: UnknownTags(vec![(10_408, Bytes::from_static(bytes))]),
+            ..Default::default()
+        };
+        let partitions = vec![log(3, &[0]), log(4, &[1])];
+        let topics = vec![DescribeLogDirsTopic { partitions, ..Default::default() }];
+        let mut directory = DescribeLogDirsResult { topics, ..Default::default() };
+        assert_eq!(Vec::from_iter(log_dir(&directory).damaged.iter().map(|it| it.1)), [4]);
+        assert!(!is_full(&directory));
+        directory.unknown_tags.0.push((10_406, Bytes::new()));
+        assert!(is_full(&directory));
+    }
+}

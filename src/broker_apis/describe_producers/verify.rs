@@ -48,3 +48,19 @@ pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequ
         },
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_is_read_from_its_stored_bytes() {
+        let offset = |bytes: &'static [u8]| {
+            let unknown_tags = UnknownTags(vec![(10_008, Bytes::from_static(bytes))]);
+            requested(&TopicRequest { unknown_tags, ..Default::default() }).unwrap().offset
+        };
+        assert_eq!(offset(&[0, 0, 0, 0, 0, 0, 1, 2]), Some(Offset(0x0102)));
+        assert_eq!(offset(&[]), None);
+        assert!(requested(&TopicRequest::default()).is_none());
+    }
+}

@@ -161,3 +161,56 @@ fn array<T>(
 ) -> Result<Vec<T>, DecodeError> {
     (0..reader.array(true, "elements")?).map(|_| element(reader)).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(parts: &[&[u8]]) -> UnknownTags {
+        UnknownTags(vec![(10_001, parts.concat().into())])
+    }
+
+    #[test]
+    fn instructions_match_their_stored_bytes() {
+        let moves = vec![(Uuid([9; 16]), PartitionIndex(1), Uuid([8; 16]))];
+        for (instructions, field) in [
+            (
+                Instructions { wanted: Some((7, 300)), moves: Vec::new() },
+                stored(&[&[1], &[0, 0, 0, 0, 0, 0, 0, 7], &[0xac, 0x02], &[1]]),
+            ),
+            (
+                Instructions { wanted: None, moves },
+                stored(&[&[0], &[2], &[9; 16], &[0, 0, 0, 1], &[8; 16]]),
+            ),
+        ] {
+            let mut written = UnknownTags::default();
+            instructions.write(&mut written);
+            assert_eq!(written, field);
+            assert_eq!(Instructions::read(&field), instructions);
+        }
+    }
+
+    #[test]
+    fn a_page_matches_its_stored_bytes() {
+        let directories =
+            vec![DirectoryUsage { id: Uuid([8; 16]), total_bytes: 6, usable_bytes: 5 }];
+        let (topic, partition) = (Uuid([9; 16]), PartitionIndex(2));
+        let logs = vec![LogUsage { topic, partition, is_future: true, directory: 3, bytes: 4 }];
+        let page = Page { round: 7, start: 300, is_last: true, directories, logs };
+        let field = stored(&[
+            &[0, 0, 0, 0, 0, 0, 0, 7, 0xac, 0x02, 1],
+            // It has one directory.
+            &[2],
+            &[8; 16],
+            &[0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 5],
+            // It has one log.
+            &[2],
+            &[9; 16],
+            &[0, 0, 0, 2, 1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4],
+        ]);
+        let mut written = UnknownTags::default();
+        page.write(&mut written);
+        assert_eq!(written, field);
+        assert_eq!(Page::read(&field), Some(Ok(page)));
+    }
+}
