@@ -194,4 +194,39 @@ mod tests {
         let ended = PlanStatus { state: PlanState::Failed, ..status };
         assert_eq!(ended.state_at(0), PlanState::Failed);
     }
+
+    #[test]
+    fn a_plan_matches_its_stored_bytes() {
+        let stored = "state=stalled,command=a 1%2C2,host=h,reason=90%25 full,pid=1,started_ms=2,\
+                      updated_ms=3,moves=4,completed=5,skipped=6,running=7,copied_bytes=8,\
+                      remaining_bytes=9,bytes_per_second=10,estimate_ms=11";
+        let status = PlanStatus {
+            state: PlanState::Stalled,
+            command: "a 1,2".into(),
+            host: "h".into(),
+            reason: Some("90% full".into()),
+            pid: 1,
+            started_ms: 2,
+            updated_ms: 3,
+            moves: 4,
+            completed: 5,
+            skipped: 6,
+            running: 7,
+            copied_bytes: 8,
+            remaining_bytes: 9,
+            bytes_per_second: 10,
+            estimate_ms: Some(11),
+        };
+        assert_eq!(status.encode(), stored);
+        assert_eq!(PlanStatus::parse(stored), Some(status));
+    }
+
+    #[test]
+    fn records_keep_their_stored_names() {
+        assert_eq!(PLAN_RESOURCE, "__corelane_plan");
+        assert_eq!(maintenance_resource(NodeId(3), 1), "__corelane_maintenance_3_1");
+        assert_eq!((VALUE_KEY, NO_CLIENT), ("metrics", ("match", "client_instance_id=none")));
+        let states = ["running", "stalled", "abandoned", "completed", "cancelled", "failed"];
+        assert_eq!(PlanState::ALL.map(PlanState::name), states);
+    }
 }

@@ -267,3 +267,24 @@ fn needed_rates<'a>(tasks: impl Iterator<Item = &'a Task>) -> SortedSet<(NodeId,
 fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marks_of_owners_match_their_stored_bytes() {
+        for (owner, other, mark, [rate, partition_7, partition_0]) in [
+            (Owner::Command, Owner::Controller, "00", ["00500", "007:3", "000:3"]),
+            (Owner::Controller, Owner::Command, "000", ["000500", "0007:3", "0000:3"]),
+        ] {
+            assert_eq!(owner.mark(), mark);
+            assert_eq!(owner.number(rate), Some(500));
+            assert_eq!(owner.replica(partition_7), Some((PartitionIndex(7), NodeId(3))));
+            assert_eq!(owner.replica(partition_0), Some((PartitionIndex(0), NodeId(3))));
+            for foreign in [rate, partition_7, partition_0, "500", "7:3", "0:3"] {
+                assert!(!other.has_marked(foreign), "{foreign}");
+            }
+        }
+    }
+}

@@ -138,3 +138,22 @@ fn records(list: &str) -> Vec<VersionedRecord> {
     };
     [NO_CLIENT, (VALUE_KEY, list)].map(record).into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_match_their_stored_bytes() {
+        let record = "1:AQEBAQEBAQEBAQEBAQEBAQ:-_v7-_v7-_v7-_v7-_v7-w,2::";
+        let known = Process { broker: Some(Uuid([1; 16])), controller: Some(Uuid([0xfb; 16])) };
+        let entries = [(NodeId(1), known), (NodeId(2), Process::default())];
+        let mut permissions = Permissions::default();
+        for (node, process) in entries {
+            permissions.grant(Instant::ZERO, node, process);
+        }
+        assert_eq!(permissions.encode(), record);
+        assert_eq!(Vec::from_iter(record.split(',').filter_map(parse)), entries);
+        assert_eq!(PERMISSIONS_RESOURCE, "__corelane_stops");
+    }
+}

@@ -140,4 +140,15 @@ mod tests {
         let read = pages.iter().flat_map(|it| it.split(',')).filter_map(parse_order);
         assert!(Orders::from_iter(read) == orders);
     }
+
+    #[test]
+    fn orders_match_their_stored_bytes() {
+        let stored = "orders,a:0:3:1:2,b:7:3";
+        let mut orders = Orders::new();
+        assert_eq!(encode_orders(&orders), ["orders"]);
+        orders.insert(("a".into(), 0), vec![3, 1, 2]);
+        orders.insert(("b".into(), 7), vec![3]);
+        assert_eq!(encode_orders(&orders), [stored]);
+        assert!(Orders::from_iter(stored.split(',').filter_map(parse_order)) == orders);
+    }
 }
