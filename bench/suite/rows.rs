@@ -376,6 +376,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("What if many segments roll at once?", "wide-p99"),
     ("What does syncing every record cost?", SYNCED.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
+    ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
     ("How much CPU does encrypted traffic need?", TLS_PRODUCE.name),
     ("How efficient are consumer groups?", COMMITS.name),
