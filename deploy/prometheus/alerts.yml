@@ -117,7 +117,10 @@ groups:
           summary: "Replicas are out of sync. Look for a stopped or slow broker."
 
       - alert: CorelaneReplicaDamaged
-        expr: corelane_damaged_replicas > 0 or increase(corelane_replica_damages_total[1h]) > 0
+        expr: |-
+          corelane_damaged_replicas > 0
+          or (corelane_replica_damages_total > 0
+            unless corelane_replica_damages_total == corelane_replica_damages_total offset 1h)
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -144,6 +147,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has truncated committed records in {{ $labels.path }}."
+
+      # A loss is usually found before the first scrape after a start, which increase() would miss.
+      - alert: CorelaneRecordsLost
+        expr: corelane_lost_offsets_total > 0 unless corelane_lost_offsets_total == corelane_lost_offsets_total offset 1h
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has given up records that no replica has."
 
       - alert: CorelaneDiskFillingUp
         expr: |-

@@ -167,10 +167,19 @@ tests:
       - series: 'corelane_damaged_replicas{job="events", instance="a"}'
         values: 1x60
       - series: 'corelane_replica_damages_total{job="events", instance="b"}'
-        values: 0 1x59
+        values: 1x60
       - series: 'corelane_damaged_replicas{job="healthy", instance="a"}'
         values: 0x60
+      - series: 'corelane_lost_offsets_total{job="events", instance="b"}'
+        values: 9x900
     alert_rule_test:
+      - alertname: CorelaneRecordsLost
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: events, instance: b }
+            exp_annotations: { summary: "b has given up records that no replica has." }
+      - alertname: CorelaneRecordsLost
+        eval_time: 65m
       - { alertname: CorelaneReplicaDamaged, eval_time: 0m, exp_alerts: [] }
       - alertname: CorelaneReplicaDamaged
         eval_time: 6m

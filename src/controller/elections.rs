@@ -2,7 +2,7 @@
 
 use base::{NodeId, PartitionIndex, SortedMap};
 use io_api::Tunable;
-use metadata::{Image, Partition, Topic, VersionedRecord};
+use metadata::{Image, Partition, Record, Topic, VersionedRecord};
 use protocol::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::replica_logs::PartitionId;
 use protocol::{ElectLeadersRequest, ElectLeadersResponse, ErrorCode};
@@ -104,11 +104,30 @@ pub fn elect_leaders(
     if records.len() > RECORDS_PER_REQUEST_MAX {
         return Proposal::no_records(error_response(request, too_many_records()));
     }
+    if election == Election::Unclean {
+        log_unclean(image, &records);
+    }
     let response =
         ElectLeadersResponse { replica_election_results, ..ElectLeadersResponse::default() };
     Proposal::new(records, response)
 }
 
+fn log_unclean(image: &Image, records: &[VersionedRecord]) {
+    for record in records.iter().take(LOGGED_ELECTIONS_MAX) {
+        if let Record::PartitionChange(change) = &record.record
+            && let Some(topic) = image.topic(change.topic_id)
+        {
+            tracing::warn!(
+                partition = %format_args!("{}-{}", topic.name, change.partition_id),
+                leader = change.leader, partitions = records.len(),
+                "performing a requested unclean election"
+            );
+        }
+    }
+}
+
+/// Each batch of elections logs this many by name.
+pub(crate) const LOGGED_ELECTIONS_MAX: usize = 10;
 /// `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
 pub(crate) const ELECTIONS_PER_BATCH_MAX: Tunable = Tunable::new("elections", 1, 1_000);
 

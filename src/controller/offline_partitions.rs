@@ -11,14 +11,14 @@ use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ElectLeadersRequ
 
 use self::choice::Replica;
 use self::evidence::Evidence;
-use crate::elections::{ELECTIONS_PER_BATCH_MAX, UNCLEAN_ELECTION, UncleanChoices};
+use crate::elections::{
+    ELECTIONS_PER_BATCH_MAX, LOGGED_ELECTIONS_MAX, UNCLEAN_ELECTION, UncleanChoices,
+};
 use crate::params::Params;
 use crate::partition_change::{Election, PartitionChange};
 
 /// These also decide whether the internal topics are synced.
 const FLUSH_CONFIGS: [&str; 2] = ["flush.messages", "log.flush.interval.messages"];
-/// Each batch of elections logs this many by name.
-const LOGGED_ELECTIONS_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 struct Entry {

@@ -227,6 +227,8 @@ summable! {
         damaged,
         /// Times that an intact replica was found damaged.
         damages,
+        /// Missing offsets that no replica could supply.
+        lost_offsets,
         /// The size of all logs.
         size_bytes,
         /// Times that the ISR of a led partition became smaller.

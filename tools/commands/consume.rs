@@ -175,7 +175,9 @@ impl Consumer<'_> {
             };
             for mut fetched in self.fetcher.poll()?.into_iter().take_while(|_| !is_interrupted()) {
                 self.search.admit(&mut fetched);
-                let next = self.printer.write(&fetched, &mut self.search, &is_interrupted)?;
+                let next = self.printer.write(&fetched, &mut self.search, &is_interrupted);
+                // The records before a corrupt batch are still printed.
+                let next = next.inspect_err(|_| _ = self.printer.flush())?;
                 written.push((fetched.partition, next));
                 if self.search.is_past_end(fetched.partition) {
                     self.fetcher.remove(fetched.partition);

@@ -85,6 +85,8 @@ pub struct LogSet {
     tuning: Tuning,
     /// How often an intact log was found damaged.
     damages: u64,
+    /// The missing offsets that no replica could supply.
+    lost_offsets: u64,
     timers: Timers<Timer>,
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
@@ -114,6 +116,7 @@ impl LogSet {
         Self {
             tuning: setup.tuning,
             damages: 0,
+            lost_offsets: 0,
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
 
@@ -597,6 +600,14 @@ impl LogSet {
 
     pub(super) fn count_damage(&mut self, token: Token) {
         self.damages += u64::from(self[token].report_condition());
+    }
+
+    pub(crate) fn count_lost(&mut self, offsets: u64) {
+        self.lost_offsets = self.lost_offsets.saturating_add(offsets);
+    }
+
+    pub(crate) fn lost_offsets(&self) -> u64 {
+        self.lost_offsets
     }
 
     pub(crate) fn damages(&self) -> u64 {

@@ -37,6 +37,8 @@ pub(super) struct Inquiry {
     best: Option<(NodeId, CopiedBatches)>,
     /// Whether a replica's compacted log has no batch in the whole range.
     is_compacted_away: bool,
+    /// Whether another replica's log starts later, so that an absence is no new loss.
+    pub(super) is_deleted: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +81,7 @@ impl Inquiry {
             absent_until,
             best: None,
             is_compacted_away: false,
+            is_deleted: false,
         }
     }
 
@@ -108,7 +111,11 @@ impl Inquiry {
             let is_alive = cx.image.and_then(|it| it.broker(replica)).is_some_and(|it| !it.fenced);
             let are_in_sync = state.isr.contains(&replica) && state.isr.contains(&cx.setup.node);
             let copy = match self.response.take() {
-                Some(data) => self.judge(log, data, are_in_sync),
+                Some(data) => {
+                    self.is_deleted |= data.error_code != ErrorCode::REPLICA_NOT_AVAILABLE
+                        && data.log_start_offset > self.wanted.start.0;
+                    self.judge(log, data, are_in_sync)
+                }
                 None if self.request.is_some() => return None,
                 None if self.best.is_some() && !state.isr.contains(&replica) => break,
                 None if is_alive => Err(self.question),
@@ -142,7 +149,7 @@ impl Inquiry {
         })
     }
 
-    /// Takes a copy with a gap. Returns the offset below which it proves the replica to have nothing.
+    /// Takes a copy with a gap. Returns the offset below which the replica has nothing.
     fn compare(&mut self, replica: NodeId, copy: CopiedBatches) -> Offset {
         if let Some(end) = copy.empty_until() {
             self.is_compacted_away = true;

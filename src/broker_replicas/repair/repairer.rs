@@ -164,7 +164,7 @@ impl Step<'_, '_> {
                     Some(Stage::Starting(Some(batches)))
                 }
                 Some(Outcome::AbsentUntil(end)) => {
-                    (!self.give_up(inquiry.wanted.start..end)?).then_some(Stage::Starting(None))
+                    (!self.give_up(&inquiry, end)?).then_some(Stage::Starting(None))
                 }
                 Some(Outcome::Unavailable) => None,
             },
@@ -203,7 +203,7 @@ impl Step<'_, '_> {
                     Some(Stage::Writing)
                 }
                 Some(Outcome::AbsentUntil(end)) => {
-                    self.give_up(inquiry.wanted.start..end).map(|_| Stage::Writing)
+                    self.give_up(&inquiry, end).map(|_| Stage::Writing)
                 }
                 Some(Outcome::Unavailable) => self.stall(attempt),
             },
@@ -232,13 +232,19 @@ impl Step<'_, '_> {
 
     /// `None` for corrupt records, which are kept because they are the only copy. Otherwise see
     /// [`commitlog::Log::give_up`].
-    fn give_up(&mut self, offsets: Range<Offset>) -> Option<bool> {
-        let logs = self.storage.logs_mut();
-        logs[self.token].missing_until(offsets.start)?;
+    fn give_up(&mut self, inquiry: &Inquiry, to: Offset) -> Option<bool> {
+        let (logs, from) = (self.storage.logs_mut(), inquiry.wanted.start);
+        logs[self.token].missing_until(from)?;
         logs.schedule_flush(self.token);
-        Some(logs.run(self.cx, self.token, |log, now, effects, events| {
-            log.give_up(now, offsets, effects, events)
-        }))
+        let is_done = logs.run(self.cx, self.token, |log, now, effects, events| {
+            log.give_up(now, from..to, effects, events)
+        });
+        if is_done && !inquiry.is_deleted {
+            let partition = logs[self.token].partition();
+            tracing::error!(%partition, %from, %to, "no replica has these records");
+            logs.count_lost(to.0.abs_diff(from.0));
+        }
+        Some(is_done)
     }
 
     /// Returns the time of the next attempt, and the failures so far.
@@ -250,14 +256,21 @@ impl Step<'_, '_> {
         if !log.is_repairing() && log.damaged_range(failures as usize).as_ref() != Some(damage) {
             return (now, 0);
         }
+        let is_alive = |id| self.cx.image.and_then(|it| it.broker(id)).is_some_and(|it| !it.fenced);
+        let absent = self.state.replicas.iter().find(|id| !is_alive(**id));
         if failures >= FAILURES_MAX && failures.is_power_of_two() {
-            let (partition, offset) = (log.partition(), damage.start);
-            tracing::warn!(%partition, %offset, "cannot repair the log yet; retrying");
+            let (partition, from, to) = (log.partition(), damage.start, damage.end);
+            let cause = match absent {
+                _ if logs.space(log.directory()).is_full() => {
+                    "the log directory is full".to_owned()
+                }
+                Some(id) => format!("broker {id} is down"),
+                None => "no other replica supplies these records intact".to_owned(),
+            };
+            tracing::warn!(%partition, %from, %to, "cannot repair the log yet: {cause}");
         }
         // A replica that is away may have the only intact copy.
-        let is_alive = |id| self.cx.image.and_then(|it| it.broker(id)).is_some_and(|it| !it.fenced);
-        let is_lasting =
-            failures >= FAILURES_MAX && self.state.replicas.iter().copied().all(is_alive);
+        let is_lasting = failures >= FAILURES_MAX && absent.is_none();
         logs.run(self.cx, self.token, |log, _, effects, _| {
             log.postpone_repair(damage.start, is_lasting, effects);
         });

@@ -51,6 +51,7 @@ impl Census {
         self.next_slot = 0;
         count_traffic(TopicId::ZERO, std::mem::take(&mut self.orphaned));
         report.replicas.damages = logs.damages();
+        report.replicas.lost_offsets = logs.lost_offsets();
         report.replicas.isr_shrinks = self.isr_shrinks;
         report.replicas.isr_expands = self.isr_expands;
         true

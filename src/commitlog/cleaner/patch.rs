@@ -127,7 +127,7 @@ impl Patch {
         self.earlier.next_read().or(own)
     }
 
-    /// Completes the output with the batches so far, if that hides no damage. Returns whether it has.
+    /// Completes the output with the batches so far, or returns false if that would hide damage.
     pub(crate) fn end_early(&mut self) -> bool {
         let may_end = self.is_file_gone && !self.is_compacted && self.output.bytes() > 0;
         if may_end {

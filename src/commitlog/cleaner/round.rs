@@ -526,7 +526,9 @@ fn replace_segments(cx: &mut CleanerContext<'_>, group: Group) -> Stage {
         old.iter().for_each(|segment| segment.revoke());
     }
     if let Some(Range { start: from, end }) = group.unrepaired {
-        tracing::info!(%partition, segment = %base, to = %from, bytes, "repaired a segment");
+        if bytes > 0 {
+            tracing::info!(%partition, segment = %base, to = %from, bytes, "repaired a segment");
+        }
         if from < end {
             segments.insert_placeholder(from);
             let rest = Damage {

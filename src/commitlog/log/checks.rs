@@ -63,7 +63,7 @@ impl Log {
         self.integrity.suspects.remove(&base);
     }
 
-    /// The other replicas delete a segment once it is copied, so the copy must be as good as theirs.
+    /// The other replicas delete a segment once it is copied, so it must be as good as theirs.
     pub(super) fn upload_check(&self, index: usize) -> Option<Arc<dyn UploadCheck>> {
         let is_best_copy = !self.config.is_replicated
             || self.integrity.damaged.contains_key(&self.segments[index].base);

@@ -178,7 +178,6 @@ impl Log {
         } else {
             return false;
         }
-        tracing::error!(partition = %self.partition(), %from, %to, "no replica has these records");
         true
     }
 

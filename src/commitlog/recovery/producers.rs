@@ -93,10 +93,9 @@ impl Recovery {
             }
             return self.end(now, out);
         };
-        let known = self.rebuild.end;
         self.note(
             Case::SnapshotMissing,
-            format_args!("replaying offsets {known}..{end} for producer state"),
+            format_args!("replaying batches up to offset {end} for producer state"),
         );
         self.rebuild.restart(start.max(self.segments[0].base));
         self.load_snapshot(now, up_to, Resume::Replay(0), out)

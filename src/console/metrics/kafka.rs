@@ -160,6 +160,8 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
         "Times that a replica was found damaged.",
         counts.damages as f64,
     );
+    let help = "Missing offsets that no replica could supply.";
+    out.single("corelane_lost_offsets_total", help, counts.lost_offsets as f64);
     for (name, help, value) in PARTITION {
         let each = replicas.values().take(PARTITIONS_MAX);
         let each = each.map(|it| (partition_labels(it), value(it) as f64));

@@ -61,6 +61,7 @@ fn a_leader_with_a_flipped_bit_hands_over_and_is_repaired() {
     // Nothing reads a follower's copy, so it takes the command to find these.
     flip(&mut cluster, 3, "orders", 3);
     fs::remove_file(&files(&mut cluster, 1, "orders")[1]).unwrap();
+    run(&mut cluster, "cluster repair --broker 9").fails().says("has no replica");
     run(&mut cluster, "cluster repair --topic orders").ok().says("checking");
     await_that("the repairs end", || run(&mut cluster, "cluster repair --status").status.success());
     cluster.assert_identical_replicas("orders", 0);
@@ -92,6 +93,16 @@ fn the_scrub_finds_damage_and_the_only_copy_is_kept() {
     flip(&mut cluster, 2, "orders", 1);
     await_status(&mut cluster, "healthy");
     cluster.assert_identical_replicas("orders", 0);
+}
+
+#[test]
+fn consume_prints_the_records_before_a_corrupt_batch() {
+    let mut cluster = Cluster::start(1, 1, &[]);
+    cluster.client().create_assigned_topic("orders", &[&[1]], &[]);
+    cluster.client().produce("orders", 0, &["intact"]);
+    cluster.client().produce("orders", 0, &values()[..1]);
+    flip(&mut cluster, 1, "orders", 0);
+    assert_eq!(run(&mut cluster, "consume orders -e").fails().says("CRC").stdout, "intact\n");
 }
 
 #[test]

@@ -9,8 +9,8 @@ use protocol::replica_logs::{Integrity, OfflinePartition, PARTITIONS_MAX, Replic
 use crate::report::{Table, row};
 use crate::session::{Metadata, Partition, Session};
 
-const COLUMNS: &str =
-    "topic partition broker log was_in_sync last_epoch start_offset end_offset would_lose best";
+const COLUMNS: &str = "topic partition broker log was_in_sync last_epoch start_offset end_offset would_lose \
+     may_lose_more best";
 
 /// The names of offline partitions by their ids.
 pub(super) struct Offline(SortedMap<protocol::replica_logs::PartitionId, Partition>);
@@ -67,10 +67,6 @@ fn add_rows(table: &mut Table, (topic, index): &Partition, partition: &OfflinePa
     for (id, was_in_sync, state) in &partition.replicas {
         let log = state.log();
         let known_loss = log.and_then(|log| logs().map(|other| other.truncated_by(log)).max());
-        let loss = known_loss.map(|offsets| match is_known {
-            true => offsets.to_string(),
-            false => format!("{offsets}+unknown"),
-        });
         table.push(row![
             &**topic,
             *index,
@@ -80,7 +76,8 @@ fn add_rows(table: &mut Table, (topic, index): &Partition, partition: &OfflinePa
             log.and_then(|it| it.last_epoch()).map(|it| it.0),
             log.map(|it| it.start.0),
             log.map(|it| it.end.0),
-            loss,
+            known_loss,
+            known_loss.map(|_| !is_known),
             *id == partition.choice,
         ]);
     }

@@ -10,6 +10,7 @@ use protocol::extensions::DAMAGE_TAG;
 use protocol::{DescribeProducersRequest, UnknownTags, VERIFY_TAG};
 
 use super::Scope;
+use crate::error::fatal;
 use crate::report::{Report, Table, row};
 use crate::session::{ByPartition, Partition, Session};
 
@@ -33,6 +34,9 @@ impl Repair {
             for id in replicas.filter(|id| self.broker.is_none_or(|only| only == **id)) {
                 hosted.entry(*id).or_default().push((topic.clone(), index));
             }
+        }
+        if let Some(id) = self.broker.filter(|_| hosted.is_empty()) {
+            return Err(fatal(format!("broker {id} has no replica of these partitions")));
         }
         let ask = |id, client: &mut Client| match self.status {
             true => states(client, &hosted[&id]),

@@ -140,10 +140,10 @@ fn the_logs_of_an_offline_partition_are_shown_and_the_best_is_elected() {
         Running::start(Command::new(corelane()).args(line.split(' ')).args(["-b", &address]))
             .finish()
     };
-    let columns = "{broker} {log} {was_in_sync} {end_offset} {would_lose} {best}";
+    let columns = "{broker} {log} {was_in_sync} {end_offset} {would_lose} {may_lose_more} {best}";
     let replicas = |line: &str| rows(&run(line), "offline_replicas", columns);
     let expected =
-        ["1 absent true - - false", "2 intact - 1 1+unknown false", "3 intact - 2 0+unknown true"];
+        ["1 absent true - - - false", "2 intact - 1 1 true false", "3 intact - 2 0 true true"];
     await_that("both have reported", || replicas("cluster status --json") == expected);
     assert_eq!(replicas("cluster elect --unclean --dry-run --json"), expected);
     run("cluster elect --unclean --yes").ok().says("elected");

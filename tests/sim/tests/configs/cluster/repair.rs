@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use protocol::ElectLeadersRequest;
 use sim::node::FIRST_DIRECTORY;
-use sim::scripted::{Cluster, Configs};
+use sim::scripted::{Cluster, Configs, Entity};
+use telemetry::NodeReport;
 
 /// A segment has three records.
 const SEGMENTS: (&str, &str) = ("internal.segment.bytes", "1000000");
@@ -96,4 +97,29 @@ fn the_batches_before_a_corrupt_one_of_the_only_other_replica_are_restored() {
     cluster.world().disk(1).flip_bit(&segment("t", 0), 700_000);
     cluster.start(0);
     cluster.wait_until("only that one is missing", |it| records(it, 0, "t") == RECORDS - 1);
+}
+
+#[test]
+fn missing_records_count_as_lost_unless_another_replica_has_deleted_them() {
+    for (has_expired, lost) in [(false, 3), (true, 0)] {
+        let configs =
+            [("log.retention.check.interval.ms", "100"), ("log.initial.task.delay.ms", "0")];
+        let mut cluster = Cluster::with_brokers(3, &configs);
+        fill(&mut cluster, "t", &[0, 1, 2], &[]);
+        cluster.stop(1);
+        if has_expired {
+            remove(&mut cluster, 1, "t", 0..2);
+            cluster.alter(Entity::Topic("t"), &[("retention.bytes", "2500000")]);
+            cluster.wait_until("a segment expires", |it| it.list_offset("t", -2) == 3);
+        } else {
+            [0, 2].into_iter().for_each(|node| cluster.stop(node));
+            (0..3).for_each(|node| remove(&mut cluster, node, "t", 1..2));
+            [0, 2].into_iter().for_each(|node| cluster.start(node));
+        }
+        cluster.start(1);
+        cluster.run_ms(20_000);
+        let counts = NodeReport::new(cluster.world().reports(1)).replicas();
+        assert_eq!((counts.damaged, counts.lost_offsets), (0, lost));
+        assert_eq!(records(&mut cluster, 1, "t"), RECORDS - 3);
+    }
 }
