@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
@@ -21,6 +22,7 @@ pub struct FileRef(Arc<FileNode>);
 #[allow(clippy::disallowed_types)] // Cores share the slot, but write to it only rarely.
 struct FileNode {
     slot: std::sync::Mutex<Slot>,
+    has_failed_send: AtomicBool,
 }
 
 struct Slot {
@@ -43,7 +45,10 @@ impl FileRef {
             is_write_through: false,
             is_uncached: false,
         };
-        Self(Arc::new(FileNode { slot: std::sync::Mutex::new(slot) }))
+        Self(Arc::new(FileNode {
+            slot: std::sync::Mutex::new(slot),
+            has_failed_send: false.into(),
+        }))
     }
 
     /// Names a file that is only written, with a `Sync` after each `Write` for which requests wait.
@@ -86,6 +91,18 @@ impl FileRef {
     /// For drivers: whether [`Self::revoke`] was called. Check after opening: the owner may race.
     pub fn is_revoked(&self) -> bool {
         self.with(|slot| slot.is_revoked)
+    }
+
+    /// For drivers: a slice could not be sent, because the file is missing, short or unreadable.
+    pub fn mark_failed_send(&self) {
+        self.0.has_failed_send.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that has happened since the last call. The file's owner sees no other sign of it.
+    #[inline]
+    pub fn take_failed_send(&self) -> bool {
+        let flag = &self.0.has_failed_send;
+        flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Relaxed)
     }
 
     /// For drivers: the file has been moved to `path`.

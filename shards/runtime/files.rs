@@ -463,6 +463,9 @@ impl Files {
             }
             JobResult::Opened(effect, result) => self.on_opened(owner, effect, result, ctx),
             JobResult::OpenedToSend(socket, file, result) => {
+                if result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+                    file.mark_failed_send();
+                }
                 let result = result.map(drop).map_err(|error| unsendable(&file, &error));
                 return Some(((owner, socket), SliceEvent::Opened(result)));
             }

@@ -456,8 +456,10 @@ impl Network {
                 Part::Bytes(bytes) => connection.queue.push(Pending::Bytes(bytes)),
                 Part::File(slice) => {
                     let (position, left) = (slice.position, u64::from(slice.length));
-                    let pinned = files.pin(&slice.file, now);
-                    let file = pinned.map_or(Source::Named(slice.file), Source::Pinned);
+                    let file = match files.pin(&slice.file, now) {
+                        Some(open) => Source::Pinned(open, slice.file),
+                        None => Source::Named(slice.file),
+                    };
                     connection.queue.push(Pending::File { file, position, left });
                 }
             }
@@ -709,7 +711,8 @@ impl Network {
             SliceEvent::Opened(result) => ("write to", result),
             SliceEvent::Prefetched(result) => {
                 let Connection { queue, transport, .. } = connection;
-                ("read a file for", result.and_then(|it| queue.on_prefetched(transport, it)))
+                let result = result.and_then(|it| queue.on_prefetched(transport, it));
+                ("read a file for", result.inspect_err(|error| queue.on_error(error)))
             }
         };
         match result {
@@ -784,7 +787,7 @@ impl Network {
         if budget.sent_bytes > 0 {
             ctx.events.push((owner, Event::Sent { socket, bytes: budget.sent_bytes }));
         }
-        match result {
+        match result.inspect_err(|error| connection.queue.on_error(error)) {
             Ok(SendStatus::Empty) => {
                 if connection.stage == Stage::Flushing {
                     self.close_now(owner, socket, CloseReason::Requested, ctx);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use io_api::{Advice, FileRef, Instant};
+use rustix::io::Errno;
 use uring::{OpenFile, Residency, Socket};
 
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
@@ -35,7 +36,7 @@ pub(crate) enum Pending {
 /// The file of a queued slice.
 pub(crate) enum Source {
     /// The file stays open until the slice is sent.
-    Pinned(Arc<OpenFile>),
+    Pinned(Arc<OpenFile>, FileRef),
     /// The file needs a descriptor only during each send call.
     Named(FileRef),
 }
@@ -44,7 +45,7 @@ impl Source {
     /// The open file, or else the one that must be opened.
     fn handle(&self, now: Instant) -> io::Result<Result<Arc<OpenFile>, &FileRef>> {
         match self {
-            Self::Pinned(open) => Ok(Ok(Arc::clone(open))),
+            Self::Pinned(open, _) => Ok(Ok(Arc::clone(open))),
             Self::Named(file) => Ok(handle_to_send(file, now)?.ok_or(file)),
         }
     }
@@ -119,6 +120,17 @@ impl SendQueue {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.parts.is_empty()
+    }
+
+    /// Marks the first slice's file if it has caused `error`.
+    pub(crate) fn on_error(&self, error: &io::Error) {
+        let is_disk_error = Errno::from_io_error(error) == Some(Errno::IO);
+        if (error.kind() == io::ErrorKind::UnexpectedEof || is_disk_error)
+            && let Some(Pending::File { file, .. }) = self.parts.front()
+        {
+            let (Source::Pinned(_, file) | Source::Named(file)) = file;
+            file.mark_failed_send();
+        }
     }
 
     /// Sends as much as possible without blocking. Also fails if a file is shorter than its slice.

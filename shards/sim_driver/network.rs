@@ -738,7 +738,11 @@ impl Network {
             Part::File(mut slice) => {
                 let length = bytes_max.min(slice.length as usize);
                 let first = FileSlice { length: length as u32, ..slice.clone() };
-                let (inode, packet) = disks.of(node?).read_slice(&first)?;
+                let read = disks.of(node?).read_slice(&first);
+                if read.as_ref().is_none_or(|(_, packet)| packet.len() < length) {
+                    slice.file.mark_failed_send();
+                }
+                let (inode, packet) = read?;
                 let pages = Pages { node: node?, inode, position: slice.position, requested };
                 slice.position += length as u64;
                 slice.length -= length as u32;

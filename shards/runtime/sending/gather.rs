@@ -153,8 +153,10 @@ mod tests {
             ("77", 1, 2, 3, "77gh"),
             ("88", 1, 2, 3, "88gh"),
         ] {
-            let (mut queue, file) =
-                (SendQueue::default(), Source::Pinned(Arc::clone(&files[file])));
+            let (mut queue, file) = (
+                SendQueue::default(),
+                Source::Pinned(Arc::clone(&files[file]), io_api::FileRef::new("")),
+            );
             queue.push(Pending::Bytes(header.into()));
             queue.push(Pending::File { file, position, left });
             queue.push(Pending::Bytes(header.into()));

@@ -39,6 +39,8 @@ pub(super) struct Inquiry {
     is_compacted_away: bool,
     /// Whether another replica's log starts later, so that an absence is no new loss.
     pub(super) is_deleted: bool,
+    /// Whether every replica that was asked has shown what it has.
+    pub(super) is_conclusive: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,7 @@ impl Inquiry {
             best: None,
             is_compacted_away: false,
             is_deleted: false,
+            is_conclusive: true,
         }
     }
 
@@ -119,7 +122,7 @@ impl Inquiry {
                 None if self.request.is_some() => return None,
                 None if self.best.is_some() && !state.isr.contains(&replica) => break,
                 None if is_alive => Err(self.question),
-                None => Ok(ReplicaCopy::Unusable),
+                None => Ok(ReplicaCopy::Unknown),
             };
             let until = match copy {
                 Ok(ReplicaCopy::Valid(it)) if it.has_gap(self.wanted.start) => {
@@ -128,6 +131,10 @@ impl Inquiry {
                 Ok(ReplicaCopy::Valid(batches)) => return Some(Outcome::Found(replica, batches)),
                 Ok(ReplicaCopy::AbsentUntil(offset)) => offset,
                 Ok(ReplicaCopy::Unusable) => self.wanted.start,
+                Ok(ReplicaCopy::Unknown) => {
+                    self.is_conclusive = false;
+                    self.wanted.start
+                }
                 Err(question) => {
                     self.question = question;
                     let fetch = self.fetch(log, state);
@@ -200,9 +207,10 @@ impl Inquiry {
                 ReplicaCopy::AbsentUntil(Offset(data.log_start_offset))
             }
             // It is still catching up, and may have the middle of the range.
-            (Question::LogStart, ErrorCode::OFFSET_NOT_AVAILABLE, _) => ReplicaCopy::Unusable,
+            (Question::LogStart, ErrorCode::OFFSET_NOT_AVAILABLE, _) => ReplicaCopy::Unknown,
             (_, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_NOT_AVAILABLE, _) => absent,
-            _ => ReplicaCopy::Unusable,
+            (_, ErrorCode::CORRUPT_MESSAGE, _) => ReplicaCopy::Unusable,
+            _ => ReplicaCopy::Unknown,
         })
     }
 

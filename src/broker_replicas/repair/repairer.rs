@@ -16,8 +16,8 @@ use crate::logs::LogManager;
 const FAILURES_MAX: u32 = 4;
 /// How long incomplete replicas stay out of their ISRs. Each has to catch up afterwards.
 const HOLD_MAX: Duration = Duration::from_secs(300);
-/// How long a rewrite waits for its next batches, for example during an election.
-const STALL_MAX: Duration = Duration::from_secs(5);
+/// How long a rewrite waits for its next batches, for example during an election or a throttle.
+const STALL_MAX: Duration = Duration::from_secs(30);
 const REWRITE_BACKOFF_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an attempt waits for a roll or for the end of a compaction.
@@ -43,6 +43,8 @@ struct Attempt {
     source: NodeId,
     /// When the rewrite has started, and when it has last advanced.
     written: Option<Range<Instant>>,
+    /// Whether the last inquiry has shown that no replica has an intact copy.
+    is_hopeless: bool,
     _permit: Loan,
 }
 
@@ -145,6 +147,7 @@ impl Repairer {
                 started_at: now,
                 source: state.leader,
                 written: None,
+                is_hopeless: false,
                 _permit,
             },
             stage,
@@ -212,7 +215,7 @@ impl Step<'_, '_> {
 
     fn stall(&mut self, attempt: &Attempt) -> Option<Stage> {
         let (logs, now) = (self.storage.logs_mut(), self.cx.now.mono);
-        if now < attempt.written.as_ref()?.end + STALL_MAX {
+        if !attempt.is_hopeless && now < attempt.written.as_ref()?.end + STALL_MAX {
             return Some(Stage::Stalled(now + backoff(0)));
         }
         logs.schedule_flush(self.token);
@@ -227,6 +230,8 @@ impl Step<'_, '_> {
         if let Outcome::Found(source, _) = outcome {
             attempt.source = source;
         }
+        attempt.is_hopeless = inquiry.is_conclusive
+            && matches!(outcome, Outcome::Unavailable | Outcome::AbsentUntil(_));
         Some(outcome)
     }
 
@@ -265,12 +270,12 @@ impl Step<'_, '_> {
                     "the log directory is full".to_owned()
                 }
                 Some(id) => format!("broker {id} is down"),
-                None => "no other replica supplies these records intact".to_owned(),
+                None if attempt.is_hopeless => "no replica has an intact copy".to_owned(),
+                None => "another replica does not serve these records".to_owned(),
             };
             tracing::warn!(%partition, %from, %to, "cannot repair the log yet: {cause}");
         }
-        // A replica that is away may have the only intact copy.
-        let is_lasting = failures >= FAILURES_MAX && absent.is_none();
+        let is_lasting = failures >= FAILURES_MAX && attempt.is_hopeless;
         logs.run(self.cx, self.token, |log, _, effects, _| {
             log.postpone_repair(damage.start, is_lasting, effects);
         });

@@ -223,6 +223,11 @@ impl Round {
                 self.throttle(now, scanned);
                 Ok(())
             }
+            // Like a file that ends early, a missing one is damage of its segment only.
+            FileOutcome::Read(Err(cause)) if cause.kind == IoErrorKind::NotFound => {
+                self.scan.on_read(bytes::Bytes::new());
+                Ok(())
+            }
             FileOutcome::Read(result) => result.map(|bytes| {
                 self.bytes_read += bytes.len() as u64;
                 self.throttle(now, bytes.len());

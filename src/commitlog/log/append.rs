@@ -502,9 +502,10 @@ impl Log {
         let end = self.end_offset();
         // Recovery keeps an epoch without records only if all records were deleted.
         if end > self.log_start_offset() || end == Offset(0) {
-            return self.epochs.assign_lazily(epoch, end);
+            self.epochs.assign_lazily(epoch, end);
+        } else {
+            self.epochs.assign(epoch, end);
         }
-        self.epochs.assign(epoch, end);
         self.write_epochs(now, out);
     }
 

@@ -15,7 +15,15 @@ use crate::segment_check::{CheckReason, Fault, SegmentCheck};
 impl Log {
     /// Sets [`crate::LogConfig::is_replicated`], also for a recovery that has just begun.
     pub fn set_replicated(&mut self, is_replicated: bool) {
-        self.config.is_replicated = is_replicated;
+        let was_replicated = std::mem::replace(&mut self.config.is_replicated, is_replicated);
+        if is_replicated
+            && !was_replicated
+            && self.lifecycle.is_idle()
+            && self.log_start_offset() > Offset(0)
+        {
+            // The file must explain the segments that were deleted until now.
+            self.epochs.keep_from(self.segments[0].base);
+        }
         if let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() {
             recovery.set_replicated(is_replicated);
         }

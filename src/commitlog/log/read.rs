@@ -2,7 +2,7 @@
 
 use base::{LeaderEpoch, Offset, ProducerId, Token};
 use bytes::Bytes;
-use io_api::{FileRef, IoErrorKind, IoResult};
+use io_api::{FileRef, IoErrorKind, IoResult, Part};
 use records::BatchHeader;
 
 use super::{Handled, Log};
@@ -88,8 +88,17 @@ impl Log {
             self.check_present(offset)?;
         }
         let may_locate = !self.lifecycle.is_renaming();
-        Reader { segments: &self.segments, searcher: &mut self.searcher, may_locate }
-            .read(&request, out)
+        let read = Reader { segments: &self.segments, searcher: &mut self.searcher, may_locate }
+            .read(&request, out);
+        if let Ok(Read::Plan(plan)) = &read
+            && let [Part::File(slice)] = &plan.parts[..]
+            && self.config.is_replicated
+            && slice.file.take_failed_send()
+        {
+            self.suspect(offset);
+            return Err(ReadError::AwaitsRepair);
+        }
+        read
     }
 
     /// Like [`Self::read`], but keeps [`Self::aborted_transactions`] up to [`ReadPlan::below`] in

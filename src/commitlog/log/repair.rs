@@ -21,8 +21,10 @@ pub enum ReplicaCopy {
     Valid(CopiedBatches),
     /// It has no record below this offset.
     AbsentUntil(Offset),
-    /// It has not answered, or its batch is damaged or from another history.
+    /// Its batch is damaged or from another history.
     Unusable,
+    /// It has not answered, or cannot yet.
+    Unknown,
 }
 
 impl Log {

@@ -259,3 +259,16 @@ fn a_gap_after_a_corrupt_segment_is_found_too() {
     repair(&mut bench, &mut healthy());
     assert_eq!(content(&bench), content(&healthy()));
 }
+
+#[test]
+fn a_deletion_from_before_the_second_replica_is_no_damage() {
+    let mut bench = healthy();
+    bench.log.set_replicated(false);
+    bench.log.delete_records(bench.now, Offset(13), &mut bench.out).unwrap();
+    bench.run();
+    bench.run_timer();
+    bench.log.set_replicated(true);
+    bench.log.assign_leader_epoch(bench.now, LeaderEpoch(0), &mut bench.out);
+    bench.run();
+    assert!(!Bench::open(bench.disk, config(), Checkpoints::default()).log.has_damaged_segments());
+}

@@ -96,6 +96,35 @@ fn the_scrub_finds_damage_and_the_only_copy_is_kept() {
 }
 
 #[test]
+fn a_file_that_cannot_be_sent_or_compacted_is_restored_despite_client_quotas() {
+    let mut cluster = Cluster::start(1, 2, &[("log.cleaner.backoff.ms", "100")]);
+    let topics = ["removed", "short", "compacted"];
+    topics.iter().for_each(|topic| fill(&cluster, topic));
+    // A restart closes the files.
+    cluster.node(1).stop();
+    cluster.node(1).start_and_wait();
+    await_status(&mut cluster, "healthy");
+    await_that("the checks end", || run(&mut cluster, "cluster repair --status").status.success());
+    run(&mut cluster, "cluster elect").ok();
+    run(&mut cluster, "quota create --client-id broker-1-fetcher consumer_byte_rate=1").ok();
+    for (repairs, topic) in (1..).zip(topics) {
+        let file = &files(&mut cluster, 1, topic)[1];
+        if topic == "short" { fs::write(file, "") } else { fs::remove_file(file) }.unwrap();
+        if topic == "compacted" {
+            run(&mut cluster, "topic alter compacted --set cleanup.policy=compact").ok();
+            cluster.node(1).await_log("segment is uncleanable");
+        } else {
+            let read = run(&mut cluster, &format!("consume {topic} -e")).ok().stdout;
+            assert!(read.lines().eq(values()), "{topic}");
+        }
+        await_that("it is found", || {
+            cluster.node(1).log_text().matches(DAMAGED).count() == repairs
+        });
+        await_status(&mut cluster, "healthy");
+    }
+}
+
+#[test]
 fn consume_prints_the_records_before_a_corrupt_batch() {
     let mut cluster = Cluster::start(1, 1, &[]);
     cluster.client().create_assigned_topic("orders", &[&[1]], &[]);

@@ -5,7 +5,7 @@ use broker_codecs::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
-use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched};
+use shard_messages::{FetchDelay, FetchMode, FetchParams, FetchSource, Fetched};
 
 use super::response::{self, apply_max_bytes};
 use super::{authorize, locate, repetition};
@@ -237,7 +237,8 @@ impl FullFetch {
     }
 
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if self.mode.follower.is_none() && !exchange.admit_fetch() {
+        let is_consumer = self.mode.follower.is_none() && self.mode.source != FetchSource::Repair;
+        if is_consumer && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
         }
         let results = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());

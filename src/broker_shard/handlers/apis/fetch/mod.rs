@@ -68,10 +68,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
     let follower = follower_of(exchange, request);
-    let is_replica = follower.is_some()
-        && (!exchange.has_authorizer()
-            || exchange.access().allows_cluster(Operation::ClusterAction));
-    let quota_bytes_max = if is_replica { u32::MAX } else { exchange.consumer_bytes_max() };
+    let is_replica = follower.is_some() && may_replicate(exchange);
+    let source = source_of(exchange, request, frame.version);
+    let is_exempt = is_replica || matches!(source, FetchSource::Repair);
+    let quota_bytes_max = if is_exempt { u32::MAX } else { exchange.consumer_bytes_max() };
     if follower.is_some() && !is_replica {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         return response::send(exchange, results, false);
@@ -93,7 +93,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
         read_committed: request.isolation_level == READ_COMMITTED,
         follower,
-        source: source_of(exchange, request, frame.version),
+        source,
     };
     let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     // A follower that streams adds a partition without waiting for a response.
@@ -164,8 +164,7 @@ fn authorize(
     topic: &TopicKey,
 ) -> Result<(), ErrorCode> {
     let Some(access) = access.filter(|_| mode.follower.is_none()) else { return Ok(()) };
-    // That permission already lets a broker read every topic as a follower.
-    if mode.source == FetchSource::Repair && access.allows_cluster(Operation::ClusterAction) {
+    if mode.source == FetchSource::Repair {
         return Ok(());
     }
     let name = match topic {
@@ -184,11 +183,16 @@ fn follower_of(exchange: &Exchange<'_>, request: &Fetch) -> Option<Follower> {
     (node.0 >= 0).then_some(Follower { node, broker_epoch, awaits_high_watermark })
 }
 
+/// Whether the sender may read every topic, as a follower or for a repair.
+fn may_replicate(exchange: &Exchange<'_>) -> bool {
+    !exchange.has_authorizer() || exchange.access().allows_cluster(Operation::ClusterAction)
+}
+
 fn source_of(exchange: &Exchange<'_>, request: &Fetch, version: i16) -> FetchSource {
     let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
     if is_old || follower_of(exchange, request).is_some() {
         FetchSource::Leader
-    } else if request.replica_state.0 == DEBUGGING_CONSUMER {
+    } else if request.replica_state.0 == DEBUGGING_CONSUMER && may_replicate(exchange) {
         FetchSource::Repair
     } else if let Some(rack) = &request.rack_id
         && exchange.cx.setup.config.selects_replicas_by_rack
