@@ -119,7 +119,7 @@ impl FetchPosition {
         FetchPartition {
             key,
             offset: Offset(self.offset),
-            unsent: Offset(self.offset),
+            next_send_offset: Offset(self.offset),
             bytes_max: u32::try_from(self.max_bytes).unwrap_or(0),
             leader_epoch: LeaderEpoch(self.leader_epoch),
             last_epoch: LeaderEpoch(self.last_fetched_epoch),

@@ -115,7 +115,7 @@ impl From<ListedResults> for FetchResults {
                     high_watermark,
                     last_stable_offset,
                     log_start_offset,
-                    ..Fetched::rejected(ErrorCode::NONE)
+                    ..Fetched::empty()
                 })
             }
             ListedState::Changed(index) => changed.get_mut(index)?.take(),

@@ -111,7 +111,7 @@ impl Values {
                         diverging: None,
                     })
                 }),
-                ..Fetched::rejected(ErrorCode::NONE)
+                ..Fetched::empty()
             };
             (FetchKey { topic, partition: it.int() }, fetched)
         });
@@ -268,7 +268,7 @@ fn fetch_responses_with_errors_or_diverging_epochs_are_declined() {
         Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         Fetched {
             details: Some(Box::new(FetchedDetails { diverging, ..Default::default() })),
-            ..Fetched::rejected(ErrorCode::NONE)
+            ..Fetched::empty()
         },
     ] {
         let partitions =

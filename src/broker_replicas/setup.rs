@@ -64,9 +64,4 @@ impl Setup {
     pub fn is_primary(&self) -> bool {
         self.shard == Self::PRIMARY
     }
-
-    pub fn other_data_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        let own = self.shard;
-        (0..self.data_shards).map(ShardId).filter(move |shard| *shard != own)
-    }
 }

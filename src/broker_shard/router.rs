@@ -41,7 +41,7 @@ use crate::busy_time::BusyTime;
 use crate::handlers::apis::ApiTable;
 use crate::handlers::{Handlers, NodeState};
 use crate::reporter::{Reporter, Sources};
-use crate::scheduler::{Scheduler, Task};
+use crate::scheduler::{PeriodicTasks, Task};
 use crate::shard_mover::ShardMover;
 
 /// The components, kept apart from the fields that a [`Context`] borrows.
@@ -78,7 +78,7 @@ pub(super) struct Router {
     busy_time: BusyTime,
     balancer: ShardBalancer,
     mover: ShardMover,
-    scheduler: Scheduler,
+    scheduler: PeriodicTasks,
     reporter: Reporter,
     background: Background,
     random: Random,
@@ -120,7 +120,7 @@ impl Router {
             busy_time: BusyTime::default(),
             balancer: ShardBalancer::new(if setup.is_primary() { setup.data_shards } else { 0 }),
             mover: ShardMover::default(),
-            scheduler: Scheduler::default(),
+            scheduler: PeriodicTasks::default(),
             reporter: Reporter::new(setup),
             background: Background::new(),
             random,

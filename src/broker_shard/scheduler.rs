@@ -24,7 +24,7 @@ pub(crate) enum Task {
 
 /// The timers of the background tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Scheduler {
+pub(crate) struct PeriodicTasks {
     timers: Timers<Task>,
     /// When a checkpoint is due even without replicated partitions.
     checkpoint_at: Instant,
@@ -35,7 +35,7 @@ pub(crate) struct Scheduler {
     has_urgent_retention: bool,
 }
 
-impl Scheduler {
+impl PeriodicTasks {
     /// Schedules the first run of every periodic task. Retention waits for the initial delay, which
     /// exceeds the interval of its checks only if the operator has set it.
     pub(crate) fn start(&mut self, now: Instant, config: &BrokerConfig, is_primary: bool) {
@@ -139,7 +139,7 @@ mod tests {
             ("log.retention.check.interval.ms=500", 500),
             ("log.retention.check.interval.ms=500\nlog.initial.task.delay.ms=8000", 8_000),
         ] {
-            let (fixture, mut scheduler) = (Fixture::new(settings), Scheduler::default());
+            let (fixture, mut scheduler) = (Fixture::new(settings), PeriodicTasks::default());
             scheduler.start(Instant::ZERO, &fixture.setup.config, true);
             let mut runs = std::iter::from_fn(|| {
                 let now = scheduler.next_timer()?;
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn tasks_repeat_at_their_default_intervals() {
-        let (fixture, mut scheduler) = (Fixture::new(""), Scheduler::default());
+        let (fixture, mut scheduler) = (Fixture::new(""), PeriodicTasks::default());
         let settings = &fixture.setup.config.simple;
         scheduler.start(Instant::ZERO, &fixture.setup.config, true);
         let (mut runs, end) = (Vec::new(), Instant::ZERO + Duration::from_secs(600));

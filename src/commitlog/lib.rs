@@ -69,8 +69,8 @@ pub use journal::{
 };
 pub use lifecycle::LogState;
 pub use log::{
-    AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, Log, NextSegment,
-    OffsetOutOfRange, ReplicaCopy,
+    AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, EndRead, Log,
+    NextSegment, OffsetOutOfRange, ReplicaCopy,
 };
 pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,

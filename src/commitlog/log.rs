@@ -47,6 +47,7 @@ pub use append::{AppendError, AppendInfo};
 pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 use maintenance::Pacing;
+pub use read::EndRead;
 pub use repair::ReplicaCopy;
 use set_aside::Committed;
 pub use tiering::{ClosedSegment, NextSegment};

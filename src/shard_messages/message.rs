@@ -189,6 +189,8 @@ pub enum Reply {
     Session(Option<SessionReport>),
     /// A notification, without a request id. It uses the lane of replies to keep its order.
     SessionUpdate(SessionReport),
+    /// The same without results: the session with this id must ask the owner again.
+    SessionChanged(i32),
     /// To [`Request::TakeSession`]: the session, or the error for the client.
     TakenSession(Result<Box<dyn Any + Send>, ErrorCode>),
     /// To [`Request::SharePartitions`].

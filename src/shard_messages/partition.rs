@@ -10,7 +10,7 @@ use io_api::SocketId;
 use protocol::{ErrorCode, Str};
 use telemetry::AppendTimes;
 
-use crate::{PartitionKey, Parts};
+use crate::{PartitionKey, Parts, Readiness};
 
 /// One owner's part of a Produce request.
 #[derive(Debug)]
@@ -169,7 +169,7 @@ pub struct FetchPartition {
     /// The fetch offset.
     pub offset: Offset,
     /// Where the read starts. In a stream, the records from `offset` to here are in flight.
-    pub unsent: Offset,
+    pub next_send_offset: Offset,
     /// The partition's byte limit. The first batch of a response may exceed it.
     pub bytes_max: u32,
     /// The client's current leader epoch, or −1.
@@ -226,8 +226,8 @@ pub struct Fetched {
     /// The offset after the records of a local read, or −1 if it is not known.
     pub next_offset: Offset,
     /// What counts towards the request's minimum bytes: the backlog up to the byte limit, even if
-    /// whole batches do not fill it. [`Fetched::ENOUGH`] if the response must not wait.
-    pub bytes_available: u32,
+    /// whole batches do not fill it.
+    pub readiness: Readiness,
     /// A prefix of this size contains at least the first batch.
     pub first_batch_bytes: u32,
     /// Whether the first batch exceeds the read's byte limit. Each owner may return one such batch,
@@ -251,8 +251,11 @@ pub struct FetchedDetails {
 }
 
 impl Fetched {
-    /// A value of `bytes_available` that satisfies any minimum.
-    pub const ENOUGH: u32 = u32::MAX;
+    /// A success without records or offsets.
+    #[inline]
+    pub fn empty() -> Self {
+        Self { readiness: Readiness::NONE, ..Self::rejected(ErrorCode::NONE) }
+    }
 
     /// A partition that cannot be read.
     #[inline]
@@ -265,7 +268,7 @@ impl Fetched {
             parts: Parts::None,
             bytes: 0,
             next_offset: Offset(-1),
-            bytes_available: Self::ENOUGH,
+            readiness: Readiness::IMMEDIATE,
             first_batch_bytes: 0,
             exceeds_limit: false,
             is_remote: false,
@@ -515,12 +518,7 @@ mod tests {
             Part::File(FileSlice { file, position: 7, length: 20 }),
             Part::Bytes(Bytes::from_static(&[2; 5])),
         ];
-        Fetched {
-            parts: parts.into(),
-            bytes: 35,
-            first_batch_bytes,
-            ..Fetched::rejected(ErrorCode::NONE)
-        }
+        Fetched { parts: parts.into(), bytes: 35, first_batch_bytes, ..Fetched::empty() }
     }
 
     #[test]

@@ -106,7 +106,8 @@ typed! {
         it => Request::Session(it),
         Reply::Session(Some(it)) => SessionReply::Report(it),
         Reply::Session(None) => SessionReply::Expired,
-        Reply::SessionUpdate(it) => SessionReply::Update(it)
+        Reply::SessionUpdate(it) => SessionReply::Update(it),
+        Reply::SessionChanged(_) => SessionReply::Changed
     );
 }
 
@@ -283,6 +284,8 @@ pub enum SessionReply {
     Expired,
     /// Partitions have changed since the last report.
     Update(SessionReport),
+    /// The last report is obsolete, and only a new request yields another.
+    Changed,
 }
 
 /// See [`QuorumRequest::AllocateProducerIds`].

@@ -374,7 +374,7 @@ pub fn fetch_params(partitions: i32) -> FetchParams {
     let part = |index| FetchPartition {
         key: key(index),
         offset: Offset(0),
-        unsent: Offset(0),
+        next_send_offset: Offset(0),
         bytes_max: 1 << 20,
         leader_epoch: LeaderEpoch::NONE,
         last_epoch: LeaderEpoch::NONE,

@@ -2,7 +2,7 @@
 
 use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use io_api::SocketId;
-use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, Request};
+use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, Readiness, Request};
 
 use super::read::FetchData;
 use crate::context::Context;
@@ -28,7 +28,7 @@ struct DelayedFetch {
     params: FetchParams,
     logs: Vec<Token>,
     /// The home shard is notified once this much is available.
-    bytes_needed: u32,
+    needed: Readiness,
     is_woken: bool,
     timer: Option<TimerId>,
 }
@@ -46,7 +46,7 @@ impl Default for FetchPurgatory {
 }
 
 impl FetchPurgatory {
-    /// Parks a fetch that has found `bytes_found` in `logs`. Cancel the connection's previous one
+    /// Parks a fetch that has `found` too little in `logs`. Cancel the connection's previous one
     /// first.
     pub(super) fn park(
         &mut self,
@@ -54,12 +54,12 @@ impl FetchPurgatory {
         delay: FetchDelay,
         params: FetchParams,
         logs: Vec<Token>,
-        bytes_found: u32,
+        found: Readiness,
     ) {
         let bytes_min = if delay.is_shared { 0 } else { delay.bytes_min };
-        let bytes_needed = bytes_min.max(bytes_found.saturating_add(1));
+        let needed = Readiness::bytes(bytes_min).max(found.one_more());
         let fetch =
-            DelayedFetch { home, delay, params, logs, bytes_needed, is_woken: false, timer: None };
+            DelayedFetch { home, delay, params, logs, needed, is_woken: false, timer: None };
         let Ok(token) = self.fetches.insert(fetch) else { return };
         let fetch = self.fetches.get_mut(token).expect("it was just inserted");
         fetch.timer = Some(self.deadlines.set(delay.until, token));
@@ -111,9 +111,9 @@ impl FetchPurgatory {
             let Some(fetch) = self.fetches.get_mut(token) else { continue };
             fetch.is_woken = false;
             cx.mail.charge_work(fetch.home, fetch.logs.len());
-            if let Some(FetchData { partitions, bytes_available }) =
+            if let Some(FetchData { partitions, readiness }) =
                 read(cx, (token, fetch.home), &fetch.params)
-                && bytes_available >= fetch.bytes_needed
+                && readiness >= fetch.needed
             {
                 let update = PartitionUpdate { request: fetch.delay.request, partitions };
                 by_home.entry(fetch.home).or_default().push(update);
@@ -165,17 +165,17 @@ mod tests {
     fn park(purgatory: &mut FetchPurgatory, number: u64, bytes_min: u32, is_shared: bool) {
         let (connection, until) = (SocketId(Token::from_bits(number)), Instant::from_nanos(number));
         let delay = FetchDelay { request: Token::NONE, connection, bytes_min, is_shared, until };
-        purgatory.park(ME, delay, fetch_params(0), vec![LOG], 7);
+        purgatory.park(ME, delay, fetch_params(0), vec![LOG], Readiness::bytes(7));
     }
 
     /// Wakes the log twice. Returns the number of reads, and whether the home shard was notified.
-    fn offer(purgatory: &mut FetchPurgatory, bytes_available: u32) -> (usize, bool) {
+    fn offer(purgatory: &mut FetchPurgatory, bytes: u32) -> (usize, bool) {
         let (mut shard, mut reads) = (TestShard::new(), 0);
         purgatory.wake_log(LOG);
         purgatory.wake_log(LOG);
         purgatory.complete_woken(&mut shard.cx(), |_, _, _| {
             reads += 1;
-            Some(FetchData { partitions: Vec::new(), bytes_available })
+            Some(FetchData { partitions: Vec::new(), readiness: Readiness::bytes(bytes) })
         });
         (reads, shard.mail.next_local().is_some())
     }

@@ -32,7 +32,7 @@ impl IsrChanges {
             && partition.check_leader_epoch(part.leader_epoch).is_ok()
             && diverging_epoch(log, part) == Ok(None);
         let leader = partition.followers_mut().filter(|_| is_valid)?;
-        let sent = part.unsent.min(end);
+        let sent = part.next_send_offset.min(end);
         let fetch = FollowerFetch { node, broker_epoch, offset, sent, log_start };
         let has_regressed = leader.record_fetch(now, fetch, end).ok()?;
         let is_eligible = |node, epoch| {

@@ -7,6 +7,7 @@ mod remote_reads;
 mod shard_moves;
 mod tier_logs;
 mod verification;
+mod wake_ups;
 
 use std::sync::Arc;
 
@@ -50,6 +51,7 @@ pub use coordinator_logs::CoordinatorLogs;
 pub use shard_moves::{Mobility, MovingReplica};
 pub use tier_logs::TierLogs;
 pub use verification::Verifications;
+use wake_ups::LogChange;
 
 /// The partitions of a shard. Every method applies the log updates that it causes before it
 /// returns.
@@ -74,6 +76,7 @@ pub struct ReplicaManager {
     share_feed: ShareFeed,
     tier_feed: TierFeed,
     census: Census,
+    next_wake_up_check: Instant,
     /// A scratch buffer, empty between calls.
     positions: Vec<FetchPartition>,
 }
@@ -101,6 +104,7 @@ impl ReplicaManager {
             share_feed: ShareFeed::default(),
             tier_feed: TierFeed::default(),
             census: Census::new(setup.tuning),
+            next_wake_up_check: Instant::ZERO,
             positions: Vec::new(),
         }
     }
@@ -193,6 +197,7 @@ impl ReplicaManager {
         while let Some(id) = self.subscriptions.next_woken() {
             self.serve_session(cx, id);
         }
+        self.assert_readers_woken(cx.now.mono);
     }
 
     /// Whether the next turn has work even if no event arrives.
@@ -327,9 +332,9 @@ impl ReplicaManager {
             Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
         };
         cx.reply(from, Reply::Fetch(data.partitions));
-        if let Some(delay) = params.delay.filter(|delay| data.bytes_available < delay.bytes_min) {
+        if let Some(delay) = params.delay.filter(|delay| !data.readiness.reaches(delay.bytes_min)) {
             let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
-            self.fetches.park(from.shard, delay, params, logs, data.bytes_available);
+            self.fetches.park(from.shard, delay, params, logs, data.readiness);
         }
     }
 
@@ -368,13 +373,6 @@ impl ReplicaManager {
         self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
     }
 
-    #[inline(always)]
-    fn wake_fetches(&mut self, token: Token) {
-        self.share_feed.wake(token);
-        self.fetches.wake_log(token);
-        self.subscriptions.wake_log(&mut self.partitions, token);
-    }
-
     #[inline(never)]
     fn execute(
         &mut self,
@@ -398,7 +396,7 @@ impl ReplicaManager {
             if let (_, key, Operation::DeleteRecords(_)) = part
                 && let Some(token) = self.logs().find(key)
             {
-                self.wake_fetches(token);
+                self.on_log_changed(token, LogChange::Any);
             }
             self.operations.run(cx, self.storage.logs_mut(), &mut self.partitions, part);
         }
@@ -489,7 +487,6 @@ impl ReplicaManager {
         {
             if self.partitions.get(token).is_some() {
                 self.notify_sessions(token, update);
-                self.share_feed.on_update(token, update);
                 self.on_log_update(cx, token, update);
             }
         }
@@ -497,10 +494,13 @@ impl ReplicaManager {
 
     /// Fetch sessions do not poll their partitions, neither on a leader nor on a follower.
     fn notify_sessions(&mut self, token: Token, update: LogUpdate) {
-        if matches!(update, LogUpdate::Flushed | LogUpdate::Located(_) | LogUpdate::Searched(..)) {
-            return;
+        match update {
+            LogUpdate::Flushed => return,
+            LogUpdate::Located(_) | LogUpdate::Searched(..) => {
+                return self.on_log_changed(token, LogChange::Lookup);
+            }
+            _ => self.on_log_changed(token, LogChange::Any),
         }
-        self.subscriptions.wake_log(&mut self.partitions, token);
         self.tier_feed.wake(&self.storage.logs()[token]);
         if self.partitions[token].is_follower() {
             self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
@@ -568,7 +568,7 @@ impl ReplicaManager {
         }
         // Followers read uncommitted records, and a follower may write committed ones.
         if is_replicated {
-            self.wake_fetches(token);
+            self.on_log_changed(token, LogChange::Any);
         }
         if !is_copy {
             self.advance(cx, token);
@@ -597,7 +597,6 @@ impl ReplicaManager {
         self.feed.update(token, &logs[token], &self.partitions[token]);
         self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
         self.retry(cx, token, |_| true);
-        self.wake_fetches(token);
     }
 
     /// Records the leader epoch in the log. Returns false unless this broker can lead now.
@@ -626,7 +625,6 @@ impl ReplicaManager {
         self.reject_queued(cx, token);
         self.abandon_reads(cx, token, search_error);
         self.retry(cx, token, |_| true);
-        self.wake_fetches(token);
         self.followers.forget(token);
         if !self.logs().is_current(token) {
             self.census.on_removed(&mut self.partitions[token]);
@@ -641,9 +639,7 @@ impl ReplicaManager {
         let waiters = &mut Waiters { produces, operations, feed, token };
         if partitions[token].advance(cx, log, waiters) {
             self.feed.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
-            self.share_feed.wake(token);
-            self.fetches.wake_log(token);
-            self.subscriptions.on_high_watermark(&mut self.partitions, token);
+            self.on_log_changed(token, LogChange::HighWatermark);
         }
     }
 
@@ -691,15 +687,10 @@ impl ReplicaManager {
         state: &metadata::Partition,
     ) {
         let Some(token) = self.logs().find(key) else { return };
-        self.share_feed.wake(token);
-        self.subscriptions.wake_log(&mut self.partitions, token);
+        self.on_log_changed(token, LogChange::Any);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
-        let before = (partition.leader_epoch(), log.high_watermark());
         partition.update(cx, log, state);
         self.tier_feed.wake(log);
-        if before != (partition.leader_epoch(), log.high_watermark()) {
-            self.fetches.wake_log(token);
-        }
         if !partition.is_leader() {
             self.feed.resign(token);
             if partition.is_follower() {
@@ -734,7 +725,6 @@ impl ReplicaManager {
         self.tier_feed.wake(&self.storage.logs()[token]);
         if self.logs()[token].log_start_offset() != start {
             self.notify_sessions(token, LogUpdate::StartMoved);
-            self.wake_fetches(token);
         }
     }
 
@@ -854,6 +844,7 @@ impl CoordinatorLogs<'_> {
         {
             tracing::warn!(partition = %logs[token].partition(), %error, "cannot prune the log");
         }
+        self.0.on_log_changed(token, LogChange::Any);
         self.0.apply_log_updates(cx);
     }
 }

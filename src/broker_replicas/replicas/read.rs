@@ -1,12 +1,12 @@
 //! Reads for consumers and followers (`ReplicaManager.readFromLog`).
 
 use base::{Instant, LeaderEpoch, Offset, Token};
-use commitlog::{Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
+use commitlog::{EndRead, Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
 use io_api::Part;
 use protocol::ErrorCode;
 use shard_messages::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
-    Parts,
+    Parts, Readiness,
 };
 use tiering::read::{FailureKind, Read as RemoteRead};
 
@@ -24,7 +24,7 @@ use crate::throttle::{Quota, Throttle};
 pub(super) struct FetchData {
     pub(super) partitions: Vec<Fetched>,
     /// What counts towards the request's minimum bytes.
-    pub(super) bytes_available: u32,
+    pub(super) readiness: Readiness,
 }
 
 #[derive(Debug)]
@@ -55,15 +55,15 @@ impl Reader {
         let mode = &params.mode;
         let mut budget = mode.bytes_max;
         let mut results = Vec::with_capacity(params.partitions.len());
-        let mut bytes_available = 0_u32;
+        let mut readiness = Readiness::NONE;
         for part in &params.partitions {
-            let fetched = results.push_mut(Fetched::rejected(ErrorCode::NONE));
+            let fetched = results.push_mut(Fetched::empty());
             let token = logs.find(part.key);
             self.read_partition(cx, logs, partitions, (mode, part, token), budget, fetched)?;
-            bytes_available = bytes_available.saturating_add(fetched.bytes_available);
+            readiness += fetched.readiness;
             budget = budget.saturating_sub(fetched.bytes);
         }
-        Ok(FetchData { partitions: results, bytes_available })
+        Ok(FetchData { partitions: results, readiness })
     }
 
     /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
@@ -79,15 +79,16 @@ impl Reader {
         fetched: &mut Fetched,
     ) -> Result<(), (Token, Blocker)> {
         let Some(token) = token else {
-            fetched.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            reject(fetched, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             return Ok(());
         };
         let (log, partition) = (&logs[token], &partitions[token]);
         if let Err(code) = validate(cx, (log, partition), (mode, part), fetched) {
-            fetched.error = code;
+            reject(fetched, code);
             return Ok(());
         }
         if fetched.details.is_some() {
+            fetched.readiness = Readiness::IMMEDIATE;
             return Ok(());
         }
         let request = |up_to| read_request(mode, part, budget, up_to);
@@ -104,7 +105,7 @@ impl Reader {
         let end = log.written_end_offset();
         let leader = partition.followers().expect("the fetch was validated");
         let is_in_sync = leader.is_in_maximal_isr(follower.node);
-        let offset = part.unsent.min(end).max(part.offset);
+        let offset = part.next_send_offset.min(end).max(part.offset);
         // Delaying a follower for which the high watermark waits would delay producers. Outside
         // the ISR, nothing is sent ahead of an acknowledgement.
         let is_admitted = is_in_sync
@@ -121,7 +122,7 @@ impl Reader {
         }
         let is_stale = part.high_watermark < fetched.high_watermark.min(part.offset);
         if is_stale && follower.awaits_high_watermark {
-            fetched.bytes_available = Fetched::ENOUGH;
+            fetched.readiness = Readiness::IMMEDIATE;
         }
         Ok(())
     }
@@ -153,24 +154,23 @@ impl Reader {
         }
         let request = read_request(mode, part, budget, log.readable_end(committed));
         match self.remote.read(cx, (token, log), request, committed) {
-            // They count as enough, because the cache may have no room for more.
             RemoteRead::Records(records) => {
+                // The cache may have no room for more.
+                fetched.readiness = Readiness::IMMEDIATE;
                 fetched.parts = Vec::from_iter(records.parts.into_iter().map(Part::Bytes)).into();
                 (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
                 fetched.exceeds_limit = records.bytes > request.bytes_max;
                 fetched.set_aborted(records.aborted.iter().map(|it| (it.producer, it.first)));
             }
-            RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {
-                fetched.bytes_available = 0;
-            }
+            RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {}
             RemoteRead::Failed { kind, is_new } => {
                 // Some consumers fetch again without a pause, so only news ends their wait.
-                let bytes_available = if is_new { Fetched::ENOUGH } else { 0 };
+                let readiness = if is_new { Readiness::IMMEDIATE } else { Readiness::NONE };
                 let error = match kind {
                     FailureKind::Deleted => ErrorCode::OFFSET_OUT_OF_RANGE,
                     kind => error_code(kind),
                 };
-                *fetched = Fetched { bytes_available, ..Fetched::rejected(error) };
+                *fetched = Fetched { readiness, ..Fetched::rejected(error) };
             }
             RemoteRead::Local => {
                 let request = ReadRequest { offset: log.local_log_start_offset(), ..request };
@@ -197,11 +197,16 @@ fn read_request(
     ReadRequest { offset: part.offset, up_to, bytes_max: part.bytes_max.min(budget), at_least_one }
 }
 
+#[inline]
+fn reject(fetched: &mut Fetched, error: ErrorCode) {
+    (fetched.error, fetched.readiness) = (error, Readiness::IMMEDIATE);
+}
+
 #[cold]
 fn reject_follower(log: &Log, offset: Offset, error: ErrorCode, fetched: &mut Fetched) {
     if error == ErrorCode::OFFSET_OUT_OF_RANGE && log.is_remote(offset) {
         // The offsets stay: Kafka's followers take the log start offset from this response.
-        fetched.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+        reject(fetched, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
     } else {
         *fetched = Fetched::rejected(error);
     }
@@ -286,12 +291,12 @@ fn read_records(
     fetched: &mut Fetched,
 ) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
     match logs[token].read_at_end(&request, read_committed) {
-        None => return plan_read(cx, logs, token, request, read_committed, fetched),
-        Some(None) => fetched.bytes_available = 0,
-        Some(Some(batch)) => {
+        EndRead::NeedsPlan => return plan_read(cx, logs, token, request, read_committed, fetched),
+        EndRead::Nothing => {}
+        EndRead::Batch(batch) => {
             let bytes = batch.len() as u32;
-            (fetched.bytes, fetched.first_batch_bytes, fetched.bytes_available) =
-                (bytes, bytes, bytes);
+            (fetched.bytes, fetched.first_batch_bytes, fetched.readiness) =
+                (bytes, bytes, Readiness::bytes(bytes));
             (fetched.parts, fetched.next_offset) = (Parts::One(Part::Bytes(batch)), request.up_to);
         }
     }
@@ -311,7 +316,7 @@ fn plan_read(
     let read = if read_committed { Log::read_committed } else { Log::read };
     match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
         Ok(Read::Plan(plan)) => {
-            fetched.bytes_available = bytes_available(&plan, request.bytes_max);
+            fetched.readiness = readiness(&plan, request.bytes_max);
             fetched.parts = plan.parts.into();
             fetched.bytes = plan.bytes;
             fetched.first_batch_bytes = plan.first_bytes;
@@ -341,14 +346,14 @@ fn plan_read(
 }
 
 /// What a read counts towards the minimum bytes of its request (`DelayedFetch`).
-fn bytes_available(plan: &ReadPlan, bytes_max: u32) -> u32 {
+fn readiness(plan: &ReadPlan, bytes_max: u32) -> Readiness {
     if plan.has_later_segment {
         // Waiting cannot make this read any larger.
-        Fetched::ENOUGH
+        Readiness::IMMEDIATE
     } else if plan.is_limited {
-        plan.bytes.max(bytes_max)
+        Readiness::bytes(plan.bytes.max(bytes_max))
     } else {
-        plan.bytes
+        Readiness::bytes(plan.bytes)
     }
 }
 

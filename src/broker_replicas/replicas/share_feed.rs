@@ -8,7 +8,7 @@ use shard_messages::PartitionKey;
 use super::partitions::Partitions;
 use super::remote::{RemoteReads, SearchResult};
 use crate::context::Context;
-use crate::logs::{LogSet, LogUpdate, ManagedLog};
+use crate::logs::{LogSet, ManagedLog};
 
 /// The result of a search by timestamp.
 type Found = Result<Option<Offset>, ErrorCode>;
@@ -48,13 +48,6 @@ impl ShareFeed {
             && let Some((_, result, _)) = followed.searches.iter_mut().find(|it| it.0 == ticket)
         {
             *result = Some(found.map(|found| found.map(|it| it.offset)));
-            self.wake(log);
-        }
-    }
-
-    pub(super) fn on_update(&mut self, log: Token, update: LogUpdate) {
-        // New records matter only once the high watermark has passed them.
-        if !matches!(update, LogUpdate::Flushed | LogUpdate::AckLimitRaised) {
             self.wake(log);
         }
     }

@@ -7,7 +7,7 @@
 use base::{Bookmark, Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use protocol::ErrorCode;
 use shard_messages::{
-    FetchMode, FetchPartition, Fetched, Follower, Reply, SentOffsets, SessionFetch,
+    FetchMode, FetchPartition, Fetched, Follower, Readiness, Reply, SentOffsets, SessionFetch,
     SessionPartition, SessionReport, SessionSlot,
 };
 
@@ -72,12 +72,12 @@ enum State {
     /// The reply to a request.
     Requested { by: Requester, is_reread: bool, bytes_min: u32, is_shared: bool, until: Instant },
     /// An update once there is this much data.
-    Delayed { bytes_needed: u32, until: Instant },
+    Delayed { needed: Readiness, until: Instant },
     /// An update once any partition is [`Status::Pending`].
     Quiet,
-    /// An empty update at the next change. Only the home shard knows what it has sent since.
+    /// [`Reply::SessionChanged`] at the next change. Only it knows what it has sent since.
     Streaming,
-    /// Nothing: it sends the next fetch here.
+    /// No update is due, because the home shard will send its next fetch to this owner.
     Reported,
 }
 
@@ -88,7 +88,7 @@ struct Entry {
     watched: Option<Token>,
     is_active: bool,
     /// The offsets of the last read, if that was [`Status::Unsent`] and the log has not changed.
-    unsent: Option<SentOffsets>,
+    unreported_offsets: Option<SentOffsets>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,38 +124,45 @@ impl Subscriptions {
             until,
         } = fetch;
         let id = SubscriptionId { home: by.shard, session };
-        let it = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
-        it.fail_request(cx);
-        it.state = State::Requested { by, is_reread, bytes_min, is_shared, until };
-        it.stays_open = stays_open;
-        if !it.mode.has_same_reader(&mode) {
-            it.activate_all(partitions);
+        let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
+        subscription.fail_request(cx);
+        subscription.state = State::Requested { by, is_reread, bytes_min, is_shared, until };
+        subscription.stays_open = stays_open;
+        if !subscription.mode.has_same_reader(&mode) {
+            subscription.activate_all(partitions);
         }
-        it.mode = mode;
+        subscription.mode = mode;
         let mut has_settled = false;
         for &(slot, partition) in &changes {
-            let slot = it.entries.bookmark(slot);
-            match (it.activate(partitions, slot), partition) {
+            let slot = subscription.entries.bookmark(slot);
+            match (subscription.activate(partitions, slot), partition) {
                 (Some(entry), Some(partition)) => has_settled |= entry.update(partition),
                 (Some(entry), None) => {
                     entry.watch(&mut self.watchers, Watcher { id, index: 0, slot }, None);
-                    it.entries.remove(&slot.key);
+                    subscription.entries.remove(&slot.key);
                 }
                 (None, Some(partition)) => {
-                    let entry = Entry { partition, watched: None, is_active: true, unsent: None };
-                    it.entries.insert(slot.key, entry);
-                    it.active.push(it.entries.bookmark(slot.key));
+                    let entry = Entry {
+                        partition,
+                        watched: None,
+                        is_active: true,
+                        unreported_offsets: None,
+                    };
+                    subscription.entries.insert(slot.key, entry);
+                    subscription.active.push(subscription.entries.bookmark(slot.key));
                 }
                 (None, None) => {}
             }
         }
         cx.mail.spares.session_changes.recycle(changes);
         if has_settled {
-            it.active.retain(|slot| it.entries.marked(slot).is_some_and(|entry| entry.is_active));
+            subscription.active.retain(|slot| {
+                subscription.entries.marked(slot).is_some_and(|entry| entry.is_active)
+            });
         }
-        if it.entries.len() < it.active.capacity() / 4 {
-            it.active.retain(|slot| it.entries.contains_key(&slot.key));
-            it.active.shrink_to_fit();
+        if subscription.entries.len() < subscription.active.capacity() / 4 {
+            subscription.active.retain(|slot| subscription.entries.contains_key(&slot.key));
+            subscription.active.shrink_to_fit();
         }
         id
     }
@@ -168,14 +175,14 @@ impl Subscriptions {
         session: i32,
     ) {
         let id = SubscriptionId { home, session };
-        let Some(mut it) = self.all.remove(&id) else { return };
+        let Some(mut subscription) = self.all.remove(&id) else { return };
         self.blocked.remove(&id);
-        it.fail_request(cx);
-        it.activate_all(partitions);
-        for (&slot, entry) in it.entries.iter_mut() {
+        subscription.fail_request(cx);
+        subscription.activate_all(partitions);
+        for (&slot, entry) in subscription.entries.iter_mut() {
             entry.watch(
                 &mut self.watchers,
-                Watcher { id, index: it.index, slot: slot.into() },
+                Watcher { id, index: subscription.index, slot: slot.into() },
                 None,
             );
         }
@@ -225,7 +232,7 @@ impl Subscriptions {
             };
             let needs_read = needs_read(&it.mode);
             let entry = it.activate(partitions, slot).expect("a watcher is subscribed");
-            entry.unsent = None;
+            entry.unreported_offsets = None;
             if !needs_read {
                 watchers[kept] = watcher;
                 kept += 1;
@@ -291,15 +298,15 @@ impl Subscriptions {
         id: SubscriptionId,
         positions: &mut Vec<FetchPartition>,
     ) -> Option<Follower> {
-        let it = self.all.get_mut(&id)?;
-        let State::Requested { is_reread: is_reread @ false, .. } = &mut it.state else {
+        let subscription = self.all.get_mut(&id)?;
+        let State::Requested { is_reread: is_reread @ false, .. } = &mut subscription.state else {
             return None;
         };
-        (*is_reread, it.fetched_at) = (true, now);
-        let follower = it.mode.follower?;
-        positions.reserve(it.active.len());
-        for slot in &it.active {
-            if let Some(entry) = it.entries.marked(slot) {
+        (*is_reread, subscription.fetched_at) = (true, now);
+        let follower = subscription.mode.follower?;
+        positions.reserve(subscription.active.len());
+        for slot in &subscription.active {
+            if let Some(entry) = subscription.entries.marked(slot) {
                 positions.push(entry.partition.part);
             }
         }
@@ -317,17 +324,18 @@ impl Subscriptions {
         logs: &LogSet,
         id: SubscriptionId,
     ) -> bool {
-        let Some(it) = self.all.get_mut(&id) else { return false };
-        let State::Requested { by, bytes_min: 1.., is_shared: false, .. } = it.state else {
+        let Some(subscription) = self.all.get_mut(&id) else { return false };
+        let State::Requested { by, bytes_min: 1.., is_shared: false, .. } = subscription.state
+        else {
             return false;
         };
         let mut is_settling = false;
-        for slot in &mut it.active {
-            if let Some(entry) = it.entries.marked_mut(slot) {
+        for slot in &mut subscription.active {
+            if let Some(entry) = subscription.entries.marked_mut(slot) {
                 let SessionPartition { part, known, .. } = &entry.partition;
                 is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
                 if entry.watched.is_none() {
-                    let watcher = Watcher { id, index: it.index, slot: *slot };
+                    let watcher = Watcher { id, index: subscription.index, slot: *slot };
                     entry.watch(&mut self.watchers, watcher, logs.find(part.key));
                 }
             }
@@ -337,7 +345,7 @@ impl Subscriptions {
             return false;
         }
         self.blocked.remove(&id);
-        (it.state, it.is_woken) = (State::Quiet, false);
+        (subscription.state, subscription.is_woken) = (State::Quiet, false);
         let report = SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
         cx.reply(by, Reply::Session(Some(report)));
         true
@@ -352,55 +360,74 @@ impl Subscriptions {
         partitions: &Partitions,
         id: SubscriptionId,
     ) {
-        let Some(it) = self.all.get_mut(&id) else { return };
-        it.is_woken = false;
+        let Some(subscription) = self.all.get_mut(&id) else { return };
+        subscription.is_woken = false;
         self.blocked.remove(&id);
-        match it.state {
+        match subscription.state {
             State::Reported => return,
-            State::Streaming => return it.announce_change(cx, id),
+            State::Streaming => return subscription.announce_change(cx, id),
             State::Delayed { until, .. } if until < cx.now.mono => return,
             _ => {}
         }
-        cx.mail.charge_work(id.home, it.active.len());
-        if it.active.len() > 1 {
-            it.sort_active();
+        cx.mail.charge_work(id.home, subscription.active.len());
+        if subscription.active.len() > 1 {
+            subscription.sort_active();
         }
         let mut results = cx.mail.spares.session_results.take();
-        results.reserve(it.active.len());
+        results.reserve(subscription.active.len());
         let mut is_quiet = true;
-        let (mut budget, mut bytes_available) = (it.mode.bytes_max, 0_u32);
+        let (mut budget, mut readiness) = (subscription.mode.bytes_max, Readiness::NONE);
         let mut kept = 0;
-        for index in 0..it.active.len() {
-            let mut slot = it.active[index];
-            let Some(entry) = it.entries.marked_mut(&mut slot) else { continue };
+        for index in 0..subscription.active.len() {
+            let mut slot = subscription.active[index];
+            let Some(entry) = subscription.entries.marked_mut(&mut slot) else { continue };
             let part = &entry.partition.part;
             let log = logs.find(part.key);
-            let (_, fetched) = results.push_mut((slot.key, Fetched::rejected(ErrorCode::NONE)));
-            if let Err(on) =
-                reader.read_partition(cx, logs, partitions, (&it.mode, part, log), budget, fetched)
-            {
-                it.active.drain(kept..index);
+            let (_, fetched) = results.push_mut((slot.key, Fetched::empty()));
+            if let Err(on) = reader.read_partition(
+                cx,
+                logs,
+                partitions,
+                (&subscription.mode, part, log),
+                budget,
+                fetched,
+            ) {
+                subscription.active.drain(kept..index);
                 return self.block(id, on);
             }
-            entry.watch(&mut self.watchers, Watcher { id, index: it.index, slot }, log);
-            let status = entry.status(logs, partitions, &it.mode, fetched);
+            entry.watch(&mut self.watchers, Watcher { id, index: subscription.index, slot }, log);
+            let status = entry.status(logs, partitions, &subscription.mode, fetched);
             entry.is_active = status != Status::Idle;
-            entry.unsent = if status == Status::Unsent { fetched.offsets() } else { None };
-            it.active[kept] = slot;
+            entry.unreported_offsets =
+                if status == Status::Unsent { fetched.offsets() } else { None };
+            subscription.active[kept] = slot;
             kept += usize::from(entry.is_active);
             is_quiet &= status != Status::Pending;
             budget = budget.saturating_sub(fetched.bytes);
-            bytes_available = bytes_available.saturating_add(fetched.bytes_available);
-            if fetched.bytes_available == 0 && !fetched.must_be_sent(entry.partition.known) {
+            readiness += fetched.readiness;
+            if fetched.readiness == Readiness::NONE && !fetched.must_be_sent(entry.partition.known)
+            {
                 results.pop();
             }
         }
-        it.active.truncate(kept);
+        subscription.active.truncate(kept);
         if results.is_empty() {
             cx.mail.spares.session_results.recycle(std::mem::take(&mut results));
         }
         let report = SessionReport { session: id.session, partitions: results, is_quiet };
-        it.send(cx, id.home, report, bytes_available);
+        subscription.send(cx, id.home, report, readiness);
+    }
+
+    /// An idle partition whose log has changed without a wake-up.
+    pub(super) fn find_stale(
+        &self,
+        logs: &LogSet,
+        partitions: &Partitions,
+    ) -> Option<SessionPartition> {
+        self.all.values().find_map(|subscription| {
+            let mut idle = subscription.entries.values().filter(|it| !it.is_active);
+            Some(idle.find(|it| it.is_stale(logs, partitions, &subscription.mode))?.partition)
+        })
     }
 
     /// The number of subscriptions and of watched partitions.
@@ -479,37 +506,47 @@ impl Subscription {
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
             let slot = self.entries.bookmark(slot);
-            self.activate(partitions, slot).expect("it was just listed").unsent = None;
+            self.activate(partitions, slot).expect("it was just listed").unreported_offsets = None;
         }
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, home: ShardId, report: SessionReport, bytes: u32) {
+    fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        home: ShardId,
+        report: SessionReport,
+        found: Readiness,
+    ) {
         let reported = if self.stays_open { State::Streaming } else { State::Reported };
         match self.state {
             State::Requested { by, bytes_min, is_shared, until, .. } => {
                 self.state = if report.is_quiet {
                     State::Quiet
-                } else if bytes < bytes_min {
-                    let bytes_needed = if is_shared { bytes + 1 } else { bytes_min };
-                    State::Delayed { bytes_needed, until }
+                } else if !found.reaches(bytes_min) {
+                    let needed =
+                        if is_shared { found.one_more() } else { Readiness::bytes(bytes_min) };
+                    State::Delayed { needed, until }
                 } else {
                     reported
                 };
                 cx.reply(by, Reply::Session(Some(report)));
             }
-            State::Delayed { bytes_needed, .. } if bytes < bytes_needed => {}
+            State::Delayed { needed, .. } if found < needed => {}
             State::Quiet if report.is_quiet => {}
             _ => {
                 self.state = reported;
-                cx.reply(Requester { shard: home, id: Token::NONE }, Reply::SessionUpdate(report));
+                let update = match report.partitions.is_empty() {
+                    true => Reply::SessionChanged(report.session),
+                    false => Reply::SessionUpdate(report),
+                };
+                cx.reply(Requester { shard: home, id: Token::NONE }, update);
             }
         }
     }
 
     fn announce_change(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
         self.state = State::Reported;
-        let report = SessionReport { session: id.session, partitions: Vec::new(), is_quiet: false };
-        cx.reply(Requester { shard: id.home, id: Token::NONE }, Reply::SessionUpdate(report));
+        cx.reply(Requester { shard: id.home, id: Token::NONE }, Reply::SessionChanged(id.session));
     }
 }
 
@@ -518,8 +555,9 @@ impl Entry {
     #[inline(always)]
     fn update(&mut self, new: SessionPartition) -> bool {
         let high_watermark = new.part.high_watermark;
-        let is_idle = self.unsent.take().is_some_and(|offsets| new.known == Some(offsets))
-            && new.part == FetchPartition { high_watermark, ..self.partition.part };
+        let is_idle =
+            self.unreported_offsets.take().is_some_and(|offsets| new.known == Some(offsets))
+                && new.part == FetchPartition { high_watermark, ..self.partition.part };
         (self.partition, self.is_active) = (new, !is_idle);
         is_idle
     }
@@ -562,8 +600,7 @@ impl Entry {
         mode: &FetchMode,
         fetched: &Fetched,
     ) -> Status {
-        // Errors, divergence and redirections count as available bytes.
-        let Some(token) = self.watched.filter(|_| fetched.bytes_available == 0) else {
+        let Some(token) = self.watched.filter(|_| fetched.readiness == Readiness::NONE) else {
             return Status::Pending;
         };
         let (log, offset) = (&logs[token], self.partition.part.offset);
@@ -572,8 +609,8 @@ impl Entry {
             let has_more = offset < log.readable_end(mode.read_committed);
             return if has_more || must_be_sent { Status::Pending } else { Status::Idle };
         };
-        let unsent = offset.max(self.partition.part.unsent);
-        if unsent < log.written_end_offset() || !leader.is_in_isr(follower.node) {
+        let next = offset.max(self.partition.part.next_send_offset);
+        if next < log.written_end_offset() || !leader.is_in_isr(follower.node) {
             Status::Pending
         } else if self.has_records_in_flight() && !must_be_sent {
             // Their acknowledgement activates it.
@@ -590,8 +627,29 @@ impl Entry {
         }
     }
 
+    /// Whether a read of this idle partition would have something to report.
+    fn is_stale(&self, logs: &LogSet, partitions: &Partitions, mode: &FetchMode) -> bool {
+        let SessionPartition { part, known, .. } = self.partition;
+        let Some(token) = logs.find(part.key).filter(|it| Some(*it) == self.watched) else {
+            return true;
+        };
+        let log = &logs[token];
+        if log.is_loading() {
+            // The end of a truncation wakes the readers.
+            return false;
+        }
+        let (high_watermark, log_start) = (log.high_watermark(), log.log_start_offset());
+        let end = match mode.follower {
+            Some(_) => log.written_end_offset(),
+            None => log.readable_end(mode.read_committed),
+        };
+        known != Some(SentOffsets { high_watermark, log_start })
+            || part.offset.max(part.next_send_offset) < end
+            || partitions[token].check_leader_epoch(part.leader_epoch).is_err()
+    }
+
     fn has_records_in_flight(&self) -> bool {
-        self.partition.part.unsent > self.partition.part.offset
+        self.partition.part.next_send_offset > self.partition.part.offset
     }
 
     fn progress(

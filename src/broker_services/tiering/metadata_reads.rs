@@ -53,7 +53,7 @@ impl Read {
         self.position().map(|(offset, last_epoch)| FetchPartition {
             key: self.key(),
             offset,
-            unsent: offset,
+            next_send_offset: offset,
             bytes_max: self.bytes_max,
             leader_epoch: self.leader_epoch,
             last_epoch,

@@ -31,10 +31,11 @@ use telemetry::TopicCounters;
 use super::creation_queue::Requester;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
+use super::pending_produce::PendingProduce;
 use super::replica_polls::ReplicaPolls;
 use super::routes::Routes;
 use super::share_sessions::ShareSessions;
-use super::spares::{PendingProduce, SpareFetches, SpareStates};
+use super::spares::{SpareFetches, SpareStates};
 use super::topic_creator::TopicCreator;
 use crate::topic_traffic::TopicTraffic;
 

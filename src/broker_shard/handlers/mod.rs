@@ -14,6 +14,8 @@ mod fetch_sessions;
 mod gather;
 pub mod leader_hints;
 mod pending;
+mod pending_fetch;
+mod pending_produce;
 mod replica_polls;
 mod routes;
 pub mod share_sessions;
@@ -41,7 +43,7 @@ use network::{ConnectionWork, Role, ServerSettings};
 use pending::PendingRequests;
 use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
-use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Reply, SessionReport};
+use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Reply};
 use telemetry::{FollowerConnection, ServerReport};
 
 use crate::topic_traffic::TopicTraffic;
@@ -285,12 +287,12 @@ impl Handlers {
         cx: &mut Context<'_>,
         node: NodeState<'_>,
         from: ShardId,
-        report: SessionReport,
+        session: i32,
+        update: Reply,
     ) {
-        if let Some(id) = self.caches.sessions.on_update(report.session, from)
+        if let Some(id) = self.caches.sessions.on_update(session, from)
             && let Some(continuation) = self.requests.take_continuation(id)
         {
-            let update = Reply::SessionUpdate(report);
             continuation.deliver(&mut self.exchange(cx, node, id), from, update);
         }
     }

@@ -24,7 +24,17 @@ impl Router {
             }
             Message::Reply { body: Reply::SessionUpdate(report), .. } => {
                 let (handlers, node) = self.handlers();
-                handlers.on_session_update(cx, node, from, report);
+                handlers.on_session_update(
+                    cx,
+                    node,
+                    from,
+                    report.session,
+                    Reply::SessionUpdate(report),
+                );
+            }
+            Message::Reply { body: body @ Reply::SessionChanged(session), .. } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_session_update(cx, node, from, session, body);
             }
             Message::Reply { id, body: body @ Reply::Session(_) } => {
                 let (handlers, node) = self.handlers();

@@ -19,6 +19,17 @@ const BYTES_PER_ABORT: usize = 128;
 /// A read of any size may cover this many abort markers.
 const ABORTS_MIN: usize = 16;
 
+/// The result of [`Log::read_at_end`].
+#[derive(Debug)]
+pub enum EndRead {
+    /// The reader has all records.
+    Nothing,
+    /// One cached batch within the limit, which ends at `up_to`.
+    Batch(Bytes),
+    /// It takes [`Log::read`] or [`Log::read_committed`].
+    NeedsPlan,
+}
+
 /// Reads and searches.
 impl Log {
     /// Reads from an offset. Recent batches and sequential reads need no effect.
@@ -34,27 +45,24 @@ impl Log {
         self.read_records(ReadRequest { up_to, ..request }, out)
     }
 
-    /// The usual results of a reader that keeps up: no bytes, or one cached batch within the limit
-    /// that ends at `up_to`. `None` if it takes [`Self::read`] or [`Self::read_committed`].
+    /// The short path of a reader that keeps up.
     #[inline(always)]
-    pub fn read_at_end(
-        &mut self,
-        request: &ReadRequest,
-        is_committed: bool,
-    ) -> Option<Option<Bytes>> {
-        let up_to = self.start_read(request).ok()?;
+    pub fn read_at_end(&mut self, request: &ReadRequest, is_committed: bool) -> EndRead {
+        let Ok(up_to) = self.start_read(request) else { return EndRead::NeedsPlan };
         if request.offset >= up_to {
-            return Some(None);
+            return EndRead::Nothing;
         }
-        let batch = self.tail.only_batch(request.offset, up_to)?;
+        let Some(batch) = self.tail.only_batch(request.offset, up_to) else {
+            return EndRead::NeedsPlan;
+        };
         let is_whole = up_to == request.up_to && batch.len() <= request.bytes_max as usize;
         if !is_whole
             || (is_committed && self.aborted.overlapping(request.offset, up_to).next().is_some())
         {
-            return None;
+            return EndRead::NeedsPlan;
         }
         self.cache_allowance.on_read();
-        Some(Some(batch.clone()))
+        EndRead::Batch(batch.clone())
     }
 
     /// Checks the offset, and notes that the log has a reader. Returns where the read must end.

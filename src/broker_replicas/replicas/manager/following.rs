@@ -5,7 +5,7 @@ use broker_codecs::{FollowerPosition, LeaderData};
 use replication_rules::OutOfRangeAction;
 use shard_messages::PartitionKey;
 
-use super::ReplicaManager;
+use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::logs::{InvalidBatches, ReplicaEvent};
 use crate::replicas::{FollowerLogs, StreamedLogs, follower};
@@ -125,7 +125,7 @@ impl ReplicaManager {
         let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
         let end = action.is_none().then_some(end);
         match action {
-            None => self.wake_fetches(token),
+            None => self.on_log_changed(token, LogChange::Any),
             Some(action) => self.truncate_follower(cx, token, action),
         }
         self.apply_log_updates(cx);
@@ -160,6 +160,7 @@ impl ReplicaManager {
         let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
         if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
             let action = follower::delete_below(cx, logs, token, start);
+            self.on_log_changed(token, LogChange::Any);
             self.truncate_follower(cx, token, action);
             self.apply_log_updates(cx);
         }

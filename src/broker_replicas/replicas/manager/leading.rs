@@ -4,7 +4,7 @@ use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
 use replication_rules::{IsrChange, IsrChangeError};
 use shard_messages::{FetchPartition, Follower, PartitionKey};
 
-use super::ReplicaManager;
+use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::throttle::Quota;
 
@@ -88,7 +88,7 @@ impl ReplicaManager {
             level += usize::from(is_in_isr && part.offset == log.written_end_offset());
             if has_regressed {
                 // A late request from a closed connection. The follower's session corrects it.
-                self.subscriptions.wake_log(&mut self.partitions, token);
+                self.on_log_changed(token, LogChange::Any);
             }
             if has_regressed || self.operations.has_deletions() {
                 self.check_followers(cx, token);

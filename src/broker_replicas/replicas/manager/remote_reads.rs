@@ -5,7 +5,7 @@ use commitlog::Ticket;
 use protocol::ErrorCode;
 use shard_messages::PartitionKey;
 
-use super::ReplicaManager;
+use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::replicas::remote::{RemoteReads, RemoteUpdate, SearchResult, SegmentIndexes};
 
@@ -29,7 +29,7 @@ impl ReplicaManager {
         for update in self.reader.remote.advance(cx, self.storage.logs(), indexes) {
             match update {
                 RemoteUpdate::Changed(log) if self.partitions.get(log).is_none() => {}
-                RemoteUpdate::Changed(log) => self.wake_fetches(log),
+                RemoteUpdate::Changed(log) => self.on_log_changed(log, LogChange::Any),
                 RemoteUpdate::Searched(search, result) => self.complete_search(cx, search, result),
                 RemoteUpdate::Missing(key) => doubted.push(key),
             }

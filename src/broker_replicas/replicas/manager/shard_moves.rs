@@ -4,7 +4,7 @@ use base::{ShardId, Token};
 use protocol::ErrorCode;
 use shard_messages::{AppendRequest, Operation, PartitionKey, Progress, Reply, Request};
 
-use super::ReplicaManager;
+use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::logs::ManagedLog;
@@ -118,7 +118,7 @@ impl ReplicaManager {
     ) {
         let token = self.logs().find(key).expect("a free replica is hosted");
         let held = self.diversion.depart(key, target, token);
-        self.wake_fetches(token);
+        self.on_log_changed(token, LogChange::Any);
         self.abandon_reads(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.followers.forget(token);
         let mut partition = self.partitions.remove(token).expect("a current log has a partition");

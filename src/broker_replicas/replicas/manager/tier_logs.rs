@@ -6,7 +6,7 @@ use protocol::ErrorCode;
 use replication_rules::OutOfRangeAction;
 use shard_messages::PartitionKey;
 
-use super::ReplicaManager;
+use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::replicas::{FollowerLogs, RebuildRequest, TierReplica};
 
@@ -129,7 +129,7 @@ impl TierLogs<'_> {
             logs.run(cx, token, |log, now, effects, _| log.delete_records(now, limited, effects))
                 .expect("the offset is within the log");
             logs.schedule_flush(token);
-            self.0.wake_fetches(token);
+            self.0.on_log_changed(token, LogChange::Any);
         }
         self.0.logs()[token].log_start_offset() >= start
     }

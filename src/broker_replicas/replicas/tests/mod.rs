@@ -6,6 +6,7 @@ mod sessions;
 mod shard_moves;
 mod tier_logs;
 mod transactions;
+mod wake_ups;
 mod windows;
 
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};

@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, NodeId, Token};
 use io_api::{Part, RemoteErrorKind, SocketId};
-use shard_messages::{FetchDelay, FetchParams, Fetched, Follower, Message, SentOffsets};
+use shard_messages::{FetchDelay, FetchParams, Fetched, Follower, Message, Readiness, SentOffsets};
 use shard_messages::{SessionFetch, SessionPartition, SessionSlot};
 use telemetry::TieringReport;
 use tiering::{Change, SegmentState};
@@ -80,7 +80,7 @@ fn leaders_and_followers_wake_a_fetch_and_list_the_aborts_of_both_tiers() {
         let mut test = TieredShard::new();
         test.replicas.update_partition(&mut test.shard.cx(), key(0), &state(&[1, 2], leader, 2));
         test.request(request(fetch(1)));
-        assert!(fetched(test.run_without_store()).iter().all(|it| it.bytes_available == 0));
+        assert!(fetched(test.run_without_store()).iter().all(|it| it.readiness == Readiness::NONE));
         assert!(fetched(test.run())[0].bytes > 0);
         // A marker that leaves the disk meanwhile is still found.
         for local_start in [6, 8] {
@@ -111,9 +111,9 @@ fn a_failure_concerns_only_its_partition_and_ends_one_wait_per_attempt() {
         let mut test = TieredShard::new();
         test.error = error;
         let index = test.index.take_if(|_| error.is_none());
-        for available in [Fetched::ENOUGH, 0] {
+        for available in [Readiness::IMMEDIATE, Readiness::NONE] {
             test.request(Request::Fetch(fetch(2)));
-            let results = fetched(test.run()).into_iter().map(|it| (it.error, it.bytes_available));
+            let results = fetched(test.run()).into_iter().map(|it| (it.error, it.readiness));
             assert_eq!(Vec::from_iter(results), [(code, available), (OK, 0)]);
         }
         (test.index, test.error) = (test.index.take().or(index), None);

@@ -37,8 +37,12 @@ impl Fixture {
         let params = fetch_params(1);
         let changes = offsets.into_iter().map(|(index, offset)| {
             let (offset, rank) = (Offset(offset), index as u64);
-            let part =
-                FetchPartition { key: key(index), offset, unsent: offset, ..params.partitions[0] };
+            let part = FetchPartition {
+                key: key(index),
+                offset,
+                next_send_offset: offset,
+                ..params.partitions[0]
+            };
             let known = Some(SentOffsets { high_watermark: offset, log_start: Offset(0) });
             (SessionSlot(rank), Some(SessionPartition { part, rank, known }))
         });
@@ -63,6 +67,9 @@ impl Fixture {
         let reports =
             std::iter::from_fn(|| self.shard.reply()).filter_map(|(_, reply)| match reply {
                 Reply::Session(Some(report)) | Reply::SessionUpdate(report) => Some(report),
+                Reply::SessionChanged(session) => {
+                    Some(SessionReport { session, partitions: Vec::new(), is_quiet: false })
+                }
                 _ => None,
             });
         reports.last()
@@ -93,6 +100,19 @@ fn a_fetch_visits_only_partitions_with_changes() {
     assert_eq!(test.replicas.subscriptions().size(), (1, 100));
     test.request(0, Request::CloseSession(SESSION));
     assert_eq!(test.replicas.subscriptions().size(), (0, 0));
+}
+
+#[test]
+#[should_panic = "without a wake-up"]
+fn a_change_without_a_wake_up_is_noticed() {
+    let mut test = Fixture::followed(1);
+    test.produce(0, 0, batch(b"a"));
+    test.run();
+    test.follow([(0, 1)]);
+    let logs = test.replicas.log_manager_mut().logs_mut();
+    let token = logs.find(key(0)).unwrap();
+    logs[token].delete_records(test.shard.now, Offset(1), &mut Vec::new()).unwrap();
+    test.run();
 }
 
 #[test]

@@ -184,7 +184,7 @@ impl Originals {
         let partition = FetchPartition {
             key,
             offset: self.position,
-            unsent: self.position,
+            next_send_offset: self.position,
             bytes_max: CHUNK_BYTES.get(cx.setup.tuning),
             leader_epoch: LeaderEpoch::NONE,
             last_epoch: LeaderEpoch::NONE,

@@ -106,8 +106,7 @@ impl Harness {
                         let from = params.partitions[0].offset;
                         let first = batches.filter(|it| it.header().next_offset() > from).take(1);
                         let parts = Vec::from_iter(first.map(|it| Part::Bytes(it.bytes().clone())));
-                        let fetched =
-                            Fetched { parts: parts.into(), ..Fetched::rejected(ErrorCode::NONE) };
+                        let fetched = Fetched { parts: parts.into(), ..Fetched::empty() };
                         self.writer.on_fetched(self.fixture.cx().now.mono, id, vec![fetched]);
                     }
                     other => panic!("unexpected {other:?}"),

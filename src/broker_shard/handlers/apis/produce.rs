@@ -19,8 +19,8 @@ use super::Api;
 use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use crate::handlers::fan_out::time_out;
 use crate::handlers::leader_hints;
+use crate::handlers::pending_produce::PendingProduce;
 use crate::handlers::routes::TopicRoute;
-use crate::handlers::spares::PendingProduce;
 
 /// A client with this id may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";

@@ -384,7 +384,7 @@ mod tests {
 
     fn read(high_watermark: i64, log_start: i64, bytes: u32) -> Fetched {
         let (high_watermark, log_start_offset) = (Offset(high_watermark), Offset(log_start));
-        Fetched { high_watermark, log_start_offset, bytes, ..Fetched::rejected(ErrorCode::NONE) }
+        Fetched { high_watermark, log_start_offset, bytes, ..Fetched::empty() }
     }
 
     /// Routes to shard 0, and returns its changes as slot and fetch offset.

@@ -443,8 +443,8 @@ impl Session {
         due.map(|owner| owner.shard)
     }
 
-    pub(crate) fn busy_owners(&self) -> Vec<ShardId> {
-        self.owners.iter().filter(|owner| !owner.is_quiet).map(|owner| owner.shard).collect()
+    pub(crate) fn busy_owners(&self) -> impl Iterator<Item = ShardId> {
+        self.owners.iter().filter(|owner| !owner.is_quiet).map(|owner| owner.shard)
     }
 
     /// Takes the changes for a request to an owner, which is not quiet until its reply says so.
@@ -467,7 +467,7 @@ impl Entry {
     fn for_owner(&self, key: PartitionKey) -> SessionPartition {
         let (mut part, known) = (self.position.of(key), self.known());
         if self.streamed != Streamed::Nothing {
-            part.unsent = self.unsent();
+            part.next_send_offset = self.next_send_offset();
             part.high_watermark = known.map_or(part.high_watermark, |it| it.high_watermark);
         }
         SessionPartition { part, rank: self.rank, known }
@@ -479,12 +479,12 @@ impl Entry {
             _ if fetched.error.is_error() || fetched.diverging().is_some() => Streamed::Failure,
             Streamed::Nothing if fetched.bytes == 0 => Streamed::Below(Offset(-1)),
             unchanged if fetched.bytes == 0 => unchanged,
-            _ if fetched.next_offset < Offset(0) => Streamed::From(self.unsent()),
+            _ if fetched.next_offset < Offset(0) => Streamed::From(self.next_send_offset()),
             _ => Streamed::Below(fetched.next_offset),
         };
     }
 
-    fn unsent(&self) -> Offset {
+    fn next_send_offset(&self) -> Offset {
         let acknowledged = Offset(self.position.offset);
         match self.streamed {
             Streamed::Below(end) => end.max(acknowledged),

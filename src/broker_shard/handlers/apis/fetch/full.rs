@@ -5,14 +5,14 @@ use broker_codecs::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
-use shard_messages::{FetchDelay, FetchMode, FetchParams, FetchSource, Fetched};
+use shard_messages::{FetchDelay, FetchMode, FetchParams, FetchSource, Fetched, Readiness};
 
 use super::response::{self, apply_max_bytes};
 use super::{authorize, locate, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
+use crate::handlers::pending_fetch::Wait;
 use crate::handlers::routes::TopicRoute;
-use crate::handlers::spares::Wait;
 use crate::handlers::stages::next_stage;
 
 /// One partition of the request, and where it is.
@@ -195,13 +195,14 @@ impl FullFetch {
             return exchange.wait(self);
         }
         let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
-        let bytes: u64 = fetched.map(|fetched| u64::from(fetched.bytes_available)).sum();
-        if bytes >= u64::from(Fetched::ENOUGH)
+        let mut readiness = Readiness::NONE;
+        fetched.for_each(|it| readiness += it.readiness);
+        if readiness == Readiness::IMMEDIATE
             && let owners @ [_, ..] = &self.follow_moves(exchange)[..]
         {
             return self.send(exchange, |owner| owners.contains(&owner));
         }
-        if bytes >= u64::from(self.wait.bytes_min) {
+        if readiness.reaches(self.wait.bytes_min) {
             return self.finish(exchange);
         }
         exchange.ensure_timer(self.wait.until);

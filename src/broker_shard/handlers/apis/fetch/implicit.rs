@@ -2,13 +2,13 @@
 
 use broker_codecs::{FetchResults, ListedResults};
 use protocol::ErrorCode;
-use shard_messages::Fetched;
+use shard_messages::{Fetched, Readiness};
 
 use super::repetition::{is_mostly_idle, is_plain};
 use super::{full, response};
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION};
-use crate::handlers::spares::IncrementalFetch;
+use crate::handlers::pending_fetch::IncrementalFetch;
 
 impl IncrementalFetch {
     /// Responds with every listed partition, or else reads them all in request order.
@@ -34,7 +34,7 @@ impl IncrementalFetch {
             }
             // An owner reports a failed remote read as news only once.
             let mut results = self.reports.iter().flat_map(|(_, results)| results);
-            if results.any(|(_, it)| it.is_remote && it.bytes_available == Fetched::ENOUGH) {
+            if results.any(|(_, it)| it.is_remote && it.readiness == Readiness::IMMEDIATE) {
                 self.wait.bytes_min = 0;
             }
             let (context, mode) = (FetchContext::Sessionless, self.mode.clone());

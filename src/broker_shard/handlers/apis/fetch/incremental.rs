@@ -1,30 +1,31 @@
 //! A Fetch within a session. It involves only the partitions that changed, and their owners.
 
 use base::{Duration, ShardId};
-use broker_codecs::{FetchKey, ListedResults};
+use broker_codecs::FetchKey;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::typed::SessionReply;
-use shard_messages::{FetchMode, Fetched, SessionFetch, SessionSlot};
+use shard_messages::{FetchMode, Fetched, Readiness, SessionFetch, SessionSlot};
 
 use super::response::{self, apply_max_bytes};
 use super::{implicit, locate, locate_as};
 use crate::handlers::exchange::{Caches, Continuation, Exchange};
 use crate::handlers::fetch_sessions::{Session, SessionError};
-use crate::handlers::spares::{IncrementalFetch, StreamedFetch, Wait};
+use crate::handlers::pending_fetch::OwnerState::{Awaited, Outdated, Updated};
+use crate::handlers::pending_fetch::{Delivery, IncrementalFetch, Wait};
 
 /// How often per `replica.lag.time.max.ms` a quiet owner is told that a follower still fetches.
 const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
 
 pub(super) type Results = Vec<(SessionSlot, Fetched)>;
 
-/// `listed` is set in an implicit session. `received` is set in a stream.
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
-    (id, listed): (i32, Option<Box<ListedResults>>),
+    id: i32,
+    mut delivery: Delivery,
     mode: FetchMode,
     wait: Wait,
-    received: Option<u32>,
 ) {
+    let received = delivery.stream().map(|it| it.received);
     let interval = notification_interval(exchange, &mode, wait);
     let authority =
         exchange.has_authorizer().then(|| (exchange.caller(), exchange.access().version()));
@@ -39,15 +40,16 @@ pub(super) fn start(
     if mode.follower.is_some() {
         session.window.on_request(cx.now.mono, received, cx.setup.tuning);
     }
-    fetch.stream =
-        received.map(|_| StreamedFetch::new(cx.now.mono, wait, session.window.sends_ahead()));
+    if let Delivery::Streamed(stream) = &mut delivery {
+        stream.stays_open &= session.window.sends_ahead();
+    }
     if access.is_some() && mode.follower.is_none() {
         // Each read of a consumer is an entry of the audit log.
         session.expire_routes();
     }
     fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
-    session.owners_due(cx.now.mono, interval).for_each(|owner| fetch.awaited.push(owner));
-    (fetch.session, fetch.listed, fetch.mode, fetch.wait) = (id, listed, mode, wait);
+    fetch.owners.set(session.owners_due(cx.now.mono, interval), Awaited);
+    (fetch.session, fetch.delivery, fetch.mode, fetch.wait) = (id, delivery, mode, wait);
     if received.is_some() {
         exchange.set_open_ended();
     }
@@ -83,34 +85,32 @@ impl Continuation for IncrementalFetch {
             Ok(session) => session,
             Err(error) => return self.fail(exchange, error),
         };
-        let report = match reply {
+        let results = match reply {
             SessionReply::Report(report) => {
-                if let Some(index) = self.awaited.iter().position(|owner| *owner == from) {
-                    self.awaited.swap_remove(index);
-                }
+                self.owners.on_report(from);
                 session.set_quiet(from, report.is_quiet);
-                report
+                report.partitions
             }
             SessionReply::Expired => return self.fail(exchange, SessionError::NotFound),
-            // It was read at earlier positions.
-            SessionReply::Update(_) if self.awaited.contains(&from) => return exchange.wait(self),
-            SessionReply::Update(report)
-                if let Some(stream) = &mut self.stream
-                    && (report.partitions.is_empty() || self.outdated.contains(&from)) =>
-            {
-                stream.has_changes = true;
-                return self.complete_or_wait(exchange);
-            }
-            SessionReply::Update(report) => {
-                self.updated.push(from);
-                report
-            }
+            update => match (update, self.owners.get(from), &mut self.delivery) {
+                // It was read at earlier positions.
+                (_, Some(Awaited), _) => return exchange.wait(self),
+                (SessionReply::Changed, _, Delivery::Streamed(stream))
+                | (_, Some(Outdated), Delivery::Streamed(stream)) => {
+                    stream.has_changes = true;
+                    return self.complete_or_wait(exchange);
+                }
+                (update, ..) => {
+                    self.owners.set([from], Updated);
+                    if let SessionReply::Update(it) = update { it.partitions } else { Vec::new() }
+                }
+            },
         };
         if let Some(index) = self.reports.iter().position(|(owner, _)| *owner == from) {
             exchange.cx.mail.spares.session_results.recycle(self.reports.swap_remove(index).1);
         }
-        if !report.partitions.is_empty() {
-            self.reports.push((from, report.partitions));
+        if !results.is_empty() {
+            self.reports.push((from, results));
         }
         self.complete_or_wait(exchange);
     }
@@ -121,23 +121,24 @@ impl Continuation for IncrementalFetch {
         }
         self.wait.bytes_min = 0;
         self.end_if_ignored(exchange);
-        if !self.awaited.is_empty() {
+        if self.owners.any(Awaited) {
             return exchange.wait(self);
         }
-        if self.stream.is_some() && self.session(exchange).is_ok() {
+        if self.delivery.is_streamed() && self.session(exchange).is_ok() {
             self.route_sent(exchange);
         }
         // Owners send no update for less than `min_bytes`, or for a follower's new offsets.
-        self.awaited = match self.session(exchange) {
-            Ok(session) if self.mode.follower.is_some() => session.owners().collect(),
-            Ok(session) => session.busy_owners(),
+        match self.session(exchange) {
+            Ok(session) if self.mode.follower.is_some() => {
+                self.owners.set(session.owners(), Awaited)
+            }
+            Ok(session) => self.owners.set(session.busy_owners(), Awaited),
             Err(error) => return self.fail(exchange, error),
-        };
+        }
         self.send(exchange, true);
     }
 
-    fn on_superseded(mut self: Box<Self>, caches: &mut Caches) {
-        self.awaited.clear();
+    fn on_superseded(self: Box<Self>, caches: &mut Caches) {
         self.recycle(caches);
     }
 }
@@ -145,14 +146,13 @@ impl Continuation for IncrementalFetch {
 impl IncrementalFetch {
     fn recycle(mut self: Box<Self>, caches: &mut Caches) {
         self.reports.clear();
-        self.updated.clear();
-        self.outdated.clear();
+        self.owners.clear();
         caches.spare_fetches.states.recycle(self);
     }
 
     #[cold]
     fn fail(&mut self, exchange: &mut Exchange<'_>, error: SessionError) {
-        match self.listed.take() {
+        match self.delivery.take_listed() {
             Some(response) => implicit::fail(exchange, *response),
             None => fail(exchange, error),
         }
@@ -171,41 +171,42 @@ impl IncrementalFetch {
     /// Sends a request to each awaited owner.
     #[inline(never)]
     pub(super) fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
-        for owner in &self.awaited {
+        for owner in self.owners.awaited() {
             let spare = exchange.cx.mail.spares.session_changes.take();
             let session = current(exchange, self.session);
             let fetch = SessionFetch {
                 session: self.session,
-                changes: session.take_changes(*owner, spare),
+                changes: session.take_changes(owner, spare),
                 mode: self.mode.clone(),
                 is_reread,
                 bytes_min: self.wait.bytes_min,
                 is_shared: session.owners().len() > 1 || !self.rejected.is_empty(),
-                stays_open: self.stream.is_some_and(|it| it.stays_open),
+                stays_open: self.delivery.stays_open(),
                 until: self.wait.until,
             };
             exchange.cx.mail.charge_work(exchange.cx.setup.shard, fetch.changes.len());
-            exchange.send::<Self>(*owner, fetch);
+            exchange.send::<Self>(owner, fetch);
         }
         self.complete_or_wait(exchange);
     }
 
     #[inline(always)]
     pub(super) fn complete_or_wait(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if !self.awaited.is_empty() {
+        if self.owners.any(Awaited) {
             return exchange.wait(self);
         }
-        let mut bytes = if self.rejected.is_empty() { 0 } else { Fetched::ENOUGH };
+        let mut readiness =
+            if self.rejected.is_empty() { Readiness::NONE } else { Readiness::IMMEDIATE };
         for (_, results) in &self.reports {
             for (_, fetched) in results {
-                bytes = bytes.saturating_add(fetched.bytes_available);
+                readiness += fetched.readiness;
             }
         }
-        let is_enough = bytes >= self.wait.bytes_min;
-        if let Some(stream) = self.stream
-            && (is_enough || stream.has_changes || !self.updated.is_empty())
+        let is_enough = readiness.reaches(self.wait.bytes_min);
+        if let Some(stream) = self.delivery.stream()
+            && (is_enough || stream.has_changes || self.owners.any(Updated))
         {
-            if self.pauses(exchange, bytes) {
+            if self.pauses(exchange, readiness) {
                 return exchange.wait(self);
             }
             if !is_enough {
@@ -213,17 +214,17 @@ impl IncrementalFetch {
             }
         }
         if is_enough {
-            if bytes == Fetched::ENOUGH && self.follow_moves(exchange) {
+            if readiness == Readiness::IMMEDIATE && self.follow_moves(exchange) {
                 // The new owner has not seen a follower's position yet.
                 return self.send(exchange, false);
             }
             return self.finish(exchange);
         }
         exchange.ensure_timer(self.wait.until);
-        if self.updated.is_empty() {
+        if !self.owners.any(Updated) {
             return exchange.wait(self);
         }
-        std::mem::swap(&mut self.awaited, &mut self.updated);
+        self.owners.await_updated();
         self.send(exchange, true);
     }
 
@@ -243,15 +244,15 @@ impl IncrementalFetch {
         }
         if has_moved {
             self.rejected = session.route(locate);
-            self.awaited.extend(session.owners_due(cx.now.mono, Duration::MAX));
-            self.outdated.clear();
+            self.owners.set(session.owners_due(cx.now.mono, Duration::MAX), Awaited);
+            self.owners.forget_outdated();
         }
         has_moved
     }
 
     #[inline(never)]
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if let Some(response) = self.listed.take() {
+        if let Some(response) = self.delivery.take_listed() {
             self.finish_implicit(exchange, *response);
             return self.recycle(exchange.caches);
         }
@@ -259,7 +260,7 @@ impl IncrementalFetch {
             return response::send_empty(exchange, self.session);
         }
         let mut results = self.merge_reports(exchange);
-        if self.stream.is_none() {
+        if !self.delivery.is_streamed() {
             apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
         } else if !self.fit_into_window(exchange, &mut results) {
             return exchange.wait(self);
@@ -269,7 +270,7 @@ impl IncrementalFetch {
         let (now, mut bytes) = (exchange.cx.now.mono, 0);
         let session = current(exchange, self.session);
         for (slot, fetched) in results.drain(..) {
-            if let Some(key) = session.include(slot, &fetched, self.stream.is_some()) {
+            if let Some(key) = session.include(slot, &fetched, self.delivery.is_streamed()) {
                 bytes += fetched.bytes;
                 response.partitions.push((key.clone(), fetched));
             }
@@ -277,7 +278,7 @@ impl IncrementalFetch {
         if self.mode.follower.is_some() {
             session.window.on_response(now, bytes);
         }
-        let stays_open = self.stream.is_some_and(|it| it.stays_open) && !session.window.is_full();
+        let stays_open = self.delivery.stays_open() && !session.window.is_full();
         exchange.cx.mail.spares.session_results.recycle(results);
         if stays_open {
             return self.respond_and_continue(exchange, response, bytes);
@@ -289,8 +290,8 @@ impl IncrementalFetch {
     /// Takes all results, in the order in which they are served.
     #[inline(always)]
     fn merge_reports(&mut self, exchange: &mut Exchange<'_>) -> Results {
-        if self.stream.is_some_and(|it| it.stays_open) {
-            self.outdated.extend(self.reports.iter().map(|(owner, _)| *owner));
+        if self.delivery.stays_open() {
+            self.owners.set(self.reports.iter().map(|(owner, _)| *owner), Outdated);
         }
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
         // One report is in order already.

@@ -1,5 +1,5 @@
 //! Fetch: the owners read their partitions, and the home shard applies `min_bytes` and `max_bytes`
-//! to the whole request.
+//! to the whole request. `docs/contributing/fetch.md` describes the modes.
 
 mod full;
 mod implicit;
@@ -25,7 +25,7 @@ use shard_messages::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
 use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
-use crate::handlers::spares::Wait;
+use crate::handlers::pending_fetch::{Delivery, StreamedFetch, Wait};
 use crate::handlers::stages::next_stage;
 
 /// The first version with sessions and a top-level error (KIP-227).
@@ -106,12 +106,14 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
         Ok(FetchContext::Incremental { id }) => {
             let session = exchange.caches.sessions.get(id).expect("the session was just opened");
             restarted.iter().for_each(|key| session.restart(key));
-            incremental::start(exchange, (id, None), mode, wait, received);
+            let stream = received.map(|it| StreamedFetch::new(now, wait, it));
+            let delivery = stream.map_or(Delivery::Incremental, Delivery::Streamed);
+            incremental::start(exchange, id, delivery, mode, wait);
         }
         Ok(FetchContext::Sessionless)
             if let Some((id, listed)) = open_implicit(exchange, &mode, request) =>
         {
-            incremental::start(exchange, (id, Some(listed)), mode, wait, None);
+            incremental::start(exchange, id, Delivery::Implicit(listed), mode, wait);
         }
         Ok(context) => full::start(exchange, context, &request.partitions, mode, wait),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),

@@ -1,7 +1,7 @@
 //! Which requests without a session an implicit one can serve (decision 0069).
 
 use io_api::Tunable;
-use shard_messages::{FetchMode, Fetched};
+use shard_messages::{FetchMode, Fetched, Readiness};
 
 use crate::handlers::exchange::Exchange;
 
@@ -18,12 +18,12 @@ pub(super) fn applies(exchange: &Exchange<'_>, mode: &FetchMode, partitions: usi
 
 /// Whether these are records without an error, whose selection does not depend on their order.
 pub(super) fn is_plain<'a>(mut results: impl Iterator<Item = &'a Fetched>, bytes_max: u32) -> bool {
-    let mut left = bytes_max;
+    let mut total = Readiness::NONE;
     results.all(|it| {
         // Errors and redirections count as more than any limit.
-        left = left.saturating_sub(it.bytes_available);
-        let is_withheld = it.bytes == 0 && it.bytes_available > 0;
-        left > 0 && !(is_withheld || it.exceeds_limit || it.is_remote)
+        total += it.readiness;
+        let is_withheld = it.bytes == 0 && it.readiness > Readiness::NONE;
+        !(total.reaches(bytes_max) || is_withheld || it.exceeds_limit || it.is_remote)
     })
 }
 
@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn results_are_plain_unless_a_limit_or_an_error_has_decided() {
-        let read = |bytes, bytes_available| Fetched {
+        let read = |bytes, backlog| Fetched {
             bytes,
-            bytes_available,
-            ..Fetched::rejected(ErrorCode::NONE)
+            readiness: Readiness::bytes(backlog),
+            ..Fetched::empty()
         };
         for (second, expected) in [
             (read(0, 0), true),

@@ -3,12 +3,14 @@
 
 use base::{Instant, SortedSet};
 use broker_codecs::{Fetch, FetchKey, FetchResults};
-use shard_messages::Fetched;
+use shard_messages::Readiness;
 
 use super::incremental::{Results, current, fail};
 use super::{locate_as, response};
 use crate::handlers::exchange::Exchange;
-use crate::handlers::spares::{IncrementalFetch, Pause, StreamedFetch, Wait};
+use crate::handlers::pending_fetch::{
+    Delivery, IncrementalFetch, OwnerState, Pause, StreamedFetch, Wait,
+};
 
 /// A response of this size gains little from waiting for more records.
 const COALESCED_BYTES: u32 = 64 << 10;
@@ -22,19 +24,20 @@ pub(super) fn split_forgotten(request: &Fetch) -> (Vec<FetchKey>, Vec<FetchKey>)
 }
 
 impl StreamedFetch {
-    pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, sends_ahead: bool) -> Self {
-        let (wait, stays_open) = (until.since(now), sends_ahead && bytes_min > 0);
-        Self { bytes_min, wait, stays_open, has_changes: false, pause: Pause::None }
+    pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, received: u32) -> Self {
+        let (wait, stays_open) = (until.since(now), bytes_min > 0);
+        Self { bytes_min, wait, received, stays_open, has_changes: false, pause: Pause::None }
     }
 }
 
 impl IncrementalFetch {
     fn stream(&mut self) -> &mut StreamedFetch {
-        self.stream.as_mut().expect("the follower streams")
+        let Delivery::Streamed(stream) = &mut self.delivery else { panic!("it is no stream") };
+        stream
     }
 
-    /// Whether a response with this many bytes has to wait. If so, a timer is set.
-    pub(super) fn pauses(&mut self, exchange: &mut Exchange<'_>, bytes: u32) -> bool {
+    /// Whether a response with these results has to wait. If so, a timer is set.
+    pub(super) fn pauses(&mut self, exchange: &mut Exchange<'_>, readiness: Readiness) -> bool {
         let (now, Wait { bytes_min, until }) = (exchange.cx.now.mono, self.wait);
         let window = &current(exchange, self.session).window;
         let paused_until = window.paused_until().min(until);
@@ -43,7 +46,9 @@ impl IncrementalFetch {
         } else if window.is_full() || self.stream().pause == Pause::WindowFull {
             self.await_room(exchange);
             true
-        } else if now >= paused_until || (COALESCED_BYTES..Fetched::ENOUGH).contains(&bytes) {
+        } else if now >= paused_until
+            || (readiness.reaches(COALESCED_BYTES) && readiness != Readiness::IMMEDIATE)
+        {
             false
         } else {
             if std::mem::replace(&mut self.stream().pause, Pause::Coalescing) != Pause::Coalescing {
@@ -60,7 +65,7 @@ impl IncrementalFetch {
 
     /// Whether the timer that has fired is that of a pause, which ends.
     pub(super) fn ends_pause(&mut self, exchange: &Exchange<'_>) -> bool {
-        let Some(stream) = &mut self.stream else { return false };
+        let Delivery::Streamed(stream) = &mut self.delivery else { return false };
         let pause = std::mem::replace(&mut stream.pause, Pause::None);
         pause == Pause::Coalescing && exchange.cx.now.mono < self.wait.until
     }
@@ -68,7 +73,7 @@ impl IncrementalFetch {
     /// At a timeout: a follower that has stopped confirming responses gets only one more.
     pub(super) fn end_if_ignored(&mut self, exchange: &mut Exchange<'_>) {
         let now = exchange.cx.now.mono;
-        if let Some(stream) = self.stream
+        if let Delivery::Streamed(stream) = self.delivery
             && self.session(exchange).is_ok_and(|it| it.window.is_ignored(now, stream.wait))
         {
             self.stream().stays_open = false;
@@ -80,11 +85,11 @@ impl IncrementalFetch {
         if let Err(error) = self.session(exchange) {
             return fail(exchange, error);
         }
-        if !self.awaited.is_empty() {
+        if self.owners.any(OwnerState::Awaited) {
             return exchange.wait(self);
         }
         self.route_sent(exchange);
-        self.awaited.extend(current(exchange, self.session).owners_to_reread());
+        self.owners.set(current(exchange, self.session).owners_to_reread(), OwnerState::Awaited);
         self.send(exchange, true);
     }
 
@@ -93,8 +98,7 @@ impl IncrementalFetch {
         let (sessions, cx, access) = exchange.sessions();
         let session = sessions.get(self.session).expect("the session was found in this step");
         self.rejected = session.route(|key| locate_as(cx, access, &self.mode, key));
-        self.updated.clear();
-        self.outdated.clear();
+        self.owners.clear();
         self.stream().has_changes = false;
     }
 
@@ -118,7 +122,8 @@ impl IncrementalFetch {
                 }
                 fetched.truncate(0);
             }
-            has_backlog |= fetched.bytes_available > fetched.bytes || bytes >= COALESCED_BYTES;
+            has_backlog |=
+                fetched.readiness > Readiness::bytes(fetched.bytes) || bytes >= COALESCED_BYTES;
             (room, is_first) = (room.saturating_sub(bytes), is_first && bytes == 0);
         }
         self.stream().has_changes |= has_backlog;
@@ -139,7 +144,6 @@ impl IncrementalFetch {
         self.stream().pause = Pause::None;
         self.wait = Wait { bytes_min: stream.bytes_min, until: exchange.cx.now.mono + stream.wait };
         exchange.set_timer(self.wait.until);
-        self.updated.clear();
         if stream.has_changes && bytes >= COALESCED_BYTES {
             // The read may have left a backlog, which no further append announces.
             return self.reread_stream(exchange);
