@@ -15,15 +15,17 @@ const COMMIT_UNKNOWN: &str = "unknown";
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
     let root = Path::new("../..");
-    for path in commit::inputs(root) {
-        println!("cargo::rerun-if-changed={}", path.display());
-    }
     let commit = match env::var(COMMIT_VARIABLE).ok().filter(|given| !given.is_empty()) {
         Some(given) => commit::abbreviate(&given).unwrap_or_else(|| {
             println!("cargo::error={COMMIT_VARIABLE} is not a hexadecimal commit id: {given:?}");
             String::new()
         }),
-        None => commit::find(root).unwrap_or_else(|| COMMIT_UNKNOWN.to_owned()),
+        None => {
+            for path in commit::inputs(root) {
+                println!("cargo::rerun-if-changed={}", path.display());
+            }
+            commit::find(root).unwrap_or_else(|| COMMIT_UNKNOWN.to_owned())
+        }
     };
     println!("cargo::rustc-env={COMMIT_VARIABLE}={commit}");
 

@@ -67,7 +67,7 @@ pub fn backend() -> Option<String> {
     env::var("CORELANE_TEST_BACKEND").ok().filter(|_| target() == Target::Corelane)
 }
 
-/// The binary under test: `CORELANE_BIN`, or the release build.
+/// The binary under test: `CORELANE_BIN`, or that of the profile `sim`.
 pub fn corelane() -> PathBuf {
     harness::corelane_binary().or_panic()
 }

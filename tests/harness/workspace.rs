@@ -49,15 +49,27 @@ pub fn in_workspace(mut command: Command) -> Command {
 /// The binary to test: `CORELANE_BIN`, or that of the profile `sim`.
 ///
 /// # Errors
-/// The file does not exist.
+/// The file does not exist, or is the default one and older than its sources.
 pub fn corelane_binary() -> Result<PathBuf, String> {
-    let built = workspace_root().join("target/sim/corelane");
-    let binary = env::var_os("CORELANE_BIN").map_or(built, PathBuf::from);
-    if !binary.is_file() {
-        let (path, build) = (binary.display(), "cargo xtask test --only build");
-        return Err(format!("{path} is missing: run `{build}`, or set CORELANE_BIN"));
-    }
-    Ok(binary)
+    let given = env::var_os("CORELANE_BIN").map(PathBuf::from);
+    let binary = given.clone().unwrap_or_else(|| workspace_root().join("target/sim/corelane"));
+    let fault = match binary.is_file() {
+        false => "missing",
+        true if given.is_none() && is_stale(&binary) => "older than its sources",
+        true => return Ok(binary),
+    };
+    let (path, build) = (binary.display(), "cargo xtask test --only build");
+    Err(format!("{path} is {fault}: run `{build}`, or set CORELANE_BIN"))
+}
+
+/// Judges by the list of sources that Cargo writes beside a binary. A commit is no change.
+fn is_stale(binary: &Path) -> bool {
+    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    let rule = std::fs::read_to_string(binary.with_extension("d")).unwrap_or_default();
+    // A space within a path is escaped.
+    let (rule, built) = (rule.replace("\\ ", "\0"), modified(binary));
+    let mut sources = rule.split_whitespace().skip(1).filter(|it| !it.contains("/.git/"));
+    sources.any(|it| modified(Path::new(&it.replace('\0', " "))) > built)
 }
 
 /// Builds the binary that packages contain, with the profile `dist`.
@@ -86,4 +98,25 @@ pub fn pgo_binary() -> PathBuf {
 /// The named file does not exist, or the build fails.
 pub fn dist_binary() -> Result<PathBuf, String> {
     if env::var_os("CORELANE_BIN").is_some() { corelane_binary() } else { build_dist() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    #[test]
+    fn a_binary_is_stale_once_a_source_is_newer() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, binary) = (directory.path(), directory.path().join("program"));
+        fs::write(root.join("program.d"), format!("program: {}/a\\ b.rs\n", root.display()))
+            .unwrap();
+        for (seconds, expected) in [(1, false), (3, true)] {
+            for (path, seconds) in [(&binary, 2), (&root.join("a b.rs"), seconds)] {
+                let time = UNIX_EPOCH + Duration::from_secs(seconds);
+                File::create(path).unwrap().set_modified(time).unwrap();
+            }
+            assert_eq!(super::is_stale(&binary), expected);
+        }
+    }
 }

@@ -104,7 +104,7 @@ const FEATURES: [&str; 2] = [
     "--no-default-features",
     "--features=corelane/azure,corelane/gcs,corelane/glommio,corelane/system-zstd",
 ];
-/// The build that has every test.
+/// The build that has every test but the simulator's scenarios.
 const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", FEATURES[0], FEATURES[1]];
 /// The build of the profile `sim`. It has the default features, so the budgets and the black-box
 /// tests see the bundled libraries.
@@ -122,8 +122,11 @@ fn fmt(root: &Path) -> Result<(), String> {
 }
 
 fn clippy(root: &Path) -> Result<(), String> {
-    let targets = ["clippy", "--workspace", "--all-targets"];
-    cargo(root, &[&targets[..], &FEATURES, &["--", "-D", "warnings"]].concat())
+    // The first selection omits a target with `test = false`.
+    ["--all-targets", "--test=scenarios"].into_iter().try_for_each(|targets| {
+        let command = ["clippy", "--workspace", targets];
+        cargo(root, &[&command[..], &FEATURES, &["--", "-D", "warnings"]].concat())
+    })
 }
 
 fn doc(root: &Path) -> Result<(), String> {
@@ -177,12 +180,12 @@ fn deny() -> Result<(), String> {
 fn unit(run: &Run) -> Result<(), String> {
     let crates = run.selection.as_ref().map(|it| format!("package(/^({})$/)", any_of(&it.crates)));
     let tests = crates.as_deref().unwrap_or("all()");
-    let mut command = nextest(&format!("{tests} - {BLACKBOX_TESTS} - {SIM_TESTS}"))?;
+    let mut command = nextest(&format!("{tests} - {BLACKBOX_TESTS}"))?;
     succeed(command.args(DEV_BUILD).args(allow_no_tests(run)), "cargo nextest")
 }
 
 fn quick_unit() -> Result<(), String> {
-    let filter = format!("all() - {BLACKBOX_TESTS} - {SIM_TESTS} - {NEEDS_MORE_THAN_RUST}");
+    let filter = format!("all() - {BLACKBOX_TESTS} - {NEEDS_MORE_THAN_RUST}");
     succeed(nextest(&filter)?.args(DEV_BUILD), "cargo nextest")
 }
 

@@ -92,10 +92,10 @@ fn driver_bugs_are_detected_in_clusters() {
 fn falsified_responses_are_detected() {
     for (planted, expected) in [
         (PlantedFault::LogStartRegresses, "the log start offset fell"),
-        (PlantedFault::DeletedTopicListed, ""),
+        (PlantedFault::DeletedTopicListed, "deleted topic: "),
         (PlantedFault::SessionOmitsPartition, "session"),
-        (PlantedFault::StaleOffset, ""),
-        (PlantedFault::AssignedTwice, ""),
+        (PlantedFault::StaleOffset, "was committed after"),
+        (PlantedFault::AssignedTwice, " belongs to "),
         (PlantedFault::LatestRecordLost, "lost the latest record"),
         (PlantedFault::TombstoneRemovedEarly, "tombstone removed early"),
         (PlantedFault::DeletedRecordReappears, "outlived its tombstone"),

@@ -1,0 +1,21 @@
+//! The scripted and seeded simulations. They share one binary, which compiles faster than many.
+
+mod balance;
+mod boundaries;
+mod configs;
+mod doubtful_reads;
+mod fencing;
+mod groups;
+mod implicit_sessions;
+mod journal;
+mod log_dirs;
+mod quorums;
+mod restarts;
+mod seeds;
+mod set_aside;
+mod shard_moves;
+mod storage;
+mod streaming;
+mod tiering;
+mod toy;
+mod transactions;
