@@ -64,11 +64,8 @@ pub fn elect_leaders(
         }
         None => {
             let topics = image.topic_ids().keys().filter_map(|name| image.topic_by_name(name));
-            let every = topics.map(|topic| {
-                let indexes = topic.partitions.keys().map(|index| index.0).collect();
-                (topic.name.to_string(), indexes)
-            });
-            every.collect()
+            let indexes = |topic: &Topic| topic.partitions.keys().map(|index| index.0).collect();
+            topics.map(|topic| (topic.name.to_string(), indexes(topic))).collect()
         }
     };
     let results = requested.into_iter().map(|(topic, partitions)| {

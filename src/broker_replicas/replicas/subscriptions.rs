@@ -5,7 +5,6 @@
 //! [`Subscriptions::wake_log`], which must follow every change that a read can see.
 
 use base::{Bookmark, Instant, RecentMap, Set, ShardId, SortedMap, Token};
-use protocol::ErrorCode;
 use shard_messages::{
     FetchMode, FetchPartition, Fetched, Follower, Readiness, Reply, SentOffsets, SessionFetch,
     SessionPartition, SessionReport, SessionSlot,

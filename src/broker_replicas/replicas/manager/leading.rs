@@ -86,11 +86,11 @@ impl ReplicaManager {
             };
             let is_in_isr = partition.followers().is_some_and(|it| it.is_in_isr(by.node));
             level += usize::from(is_in_isr && part.offset == log.written_end_offset());
-            if has_regressed {
-                // A late request from a closed connection. The follower's session corrects it.
-                self.on_log_changed(token, LogChange::Any);
-            }
             if has_regressed || self.operations.has_deletions() {
+                if has_regressed {
+                    // A late request from a closed connection. The follower's session corrects it.
+                    self.on_log_changed(token, LogChange::Any);
+                }
                 self.check_followers(cx, token);
                 continue;
             }

@@ -114,7 +114,7 @@ fn a_failure_concerns_only_its_partition_and_ends_one_wait_per_attempt() {
         for available in [Readiness::IMMEDIATE, Readiness::NONE] {
             test.request(Request::Fetch(fetch(2)));
             let results = fetched(test.run()).into_iter().map(|it| (it.error, it.readiness));
-            assert_eq!(Vec::from_iter(results), [(code, available), (OK, 0)]);
+            assert_eq!(Vec::from_iter(results), [(code, available), (OK, Readiness::NONE)]);
         }
         (test.index, test.error) = (test.index.take().or(index), None);
         wait(&mut test);
