@@ -111,7 +111,7 @@ fn a_file_that_cannot_be_sent_or_compacted_is_restored_despite_client_quotas() {
         let file = &files(&mut cluster, 1, topic)[1];
         if topic == "short" { fs::write(file, "") } else { fs::remove_file(file) }.unwrap();
         if topic == "compacted" {
-            run(&mut cluster, "topic alter compacted --set cleanup.policy=compact").ok();
+            run(&mut cluster, "topic alter compacted -y --set cleanup.policy=compact").ok();
             cluster.node(1).await_log("segment is uncleanable");
         } else {
             let read = run(&mut cluster, &format!("consume {topic} -e")).ok().stdout;

@@ -28,11 +28,11 @@ fn check(is_follower: bool, change: impl FnOnce(&mut Fixture)) {
 fn changes_of_a_leader() {
     check(false, |test| {
         test.produce(0, 0, batch(b"a"));
-        test.run();
+        test.turn();
     });
     check(false, |test| {
         test.search(1, 1);
-        test.run();
+        while test.turn() && !test.replicas.has_coordinator_work() {}
     });
     let deletion = vec![(key(0), DeleteRecords { before: Offset(1) }.into())];
     check(false, |test| test.request(0, Request::Partitions(deletion)));
