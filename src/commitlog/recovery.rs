@@ -7,9 +7,11 @@
 
 mod completion;
 mod discarded;
+mod epoch_flips;
 mod gap;
 mod indexes;
 mod listing;
+mod misplaced;
 mod missing;
 mod producers;
 mod rebuild;
@@ -46,6 +48,7 @@ use crate::segment::{Segment, SegmentFiles};
 use crate::set_aside::{SetAsideFiles, Transfer};
 use crate::step::{LogStep, Step};
 
+use epoch_flips::EpochFlips;
 use indexes::IndexStage;
 use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
@@ -107,6 +110,8 @@ pub(crate) struct Recovery {
     found: Checkpoints,
     /// Where discarded batches are kept, and the checkpointed high watermark.
     set_aside: Option<(SetAsideFiles, Offset)>,
+    /// The segment and position of a batch with a wrong offset.
+    misplaced: Option<(Offset, u64)>,
     waits_for_space: bool,
     in_flight: usize,
     sizes: ListedSizes,
@@ -118,6 +123,7 @@ pub(crate) struct Recovery {
     has_epochs: bool,
     epochs: Epochs,
     epochs_changed: bool,
+    flips: EpochFlips,
     rebuild: Rebuild,
     segments: Vec<Segment>,
     last: Last,
@@ -171,6 +177,9 @@ enum Stage {
     LoadingFirst(Box<Walk>),
     Walking(Box<Walk>),
     Rewriting(Box<Walk>, RewriteStage),
+    CorrectingEpoch {
+        unsynced: Option<FileRef>,
+    },
     /// A gap follows this segment, whose `.timeindex` is being read.
     CheckingGap(Box<Walk>),
     /// The log ends in this segment, and some of the rest is being kept.
@@ -221,9 +230,21 @@ impl Recovery {
     /// Starts over if the disk was full. The log's retry timer also fires for other reasons.
     pub(crate) fn retry(&mut self, out: &mut Out) {
         if self.is_stalled() {
-            let fresh = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
-            *self = Self { set_aside: self.set_aside.take(), ..fresh };
+            self.start_over(out);
         }
+    }
+
+    fn start_over(&mut self, out: &mut Out) {
+        let mut fresh = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
+        fresh.flips.current = self.flips.current;
+        *self = Self { set_aside: self.set_aside.take(), misplaced: self.misplaced, ..fresh };
+    }
+
+    /// Forgets what a wrong batch header has done to the indexes, the epochs and the producers.
+    fn walk_again(&mut self, out: &mut Out) {
+        let (cases, orphans) = (self.cases, std::mem::take(&mut self.orphans));
+        self.start_over(out);
+        (self.cases, self.orphans, self.in_flight) = (cases, orphans, 0);
     }
 
     /// Whether it waits for disk space, with no effect in flight.
@@ -267,6 +288,7 @@ impl Recovery {
             restart,
             found,
             set_aside: None,
+            misplaced: None,
             waits_for_space: false,
             in_flight: 1,
             sizes: ListedSizes::default(),
@@ -277,6 +299,7 @@ impl Recovery {
             has_epochs: false,
             epochs: Epochs::default(),
             epochs_changed: false,
+            flips: EpochFlips::default(),
             rebuild: Rebuild::default(),
             segments: Vec::new(),
             last: Last::default(),
@@ -370,7 +393,8 @@ impl Recovery {
                 let bytes = outcome.read()?;
                 let config = &self.params.config;
                 let epochs = (&mut self.epochs, self.found.log_start_offset);
-                self.epochs_changed |= walk.take(&bytes, config, epochs, &mut self.rebuild);
+                self.epochs_changed |=
+                    walk.take(&bytes, config, epochs, &mut self.rebuild, &mut self.flips);
                 return self.continue_walk(now, walk, out);
             }
             Stage::CheckingGap(walk) => return self.on_time_index(now, walk, outcome.read(), out),
@@ -463,6 +487,13 @@ impl Recovery {
             Stage::SettingAside(walk, it) => {
                 return self.on_transfer(now, (walk, it), outcome, out);
             }
+            Stage::CorrectingEpoch { unsynced } => match outcome.done().map(|()| unsynced)? {
+                Some(file) => {
+                    out.push(FileEffect::Sync { token: STEP, file });
+                    self.stage = Stage::CorrectingEpoch { unsynced: None };
+                }
+                None => self.walk_again(out),
+            },
             Stage::Finishing { outstanding } => {
                 done_or_missing(outcome)?;
                 if outstanding > 1 {
@@ -609,6 +640,8 @@ impl Recovery {
             uncached: (recovers && self.params.config.is_durable).then(|| FileRef::uncached(&path)),
             log: FileRef::new(path),
             end: files.base,
+            jump: None,
+            misplaced: self.misplaced.filter(|it| it.0 == files.base).map(|it| it.1),
             valid_bytes: scanner.position(),
             files,
             scanner,
@@ -631,6 +664,9 @@ impl Recovery {
         mut walk: Box<Walk>,
         out: &mut Out,
     ) -> IoResult<Progress> {
+        if self.correct_epoch(out) {
+            return Ok(Progress::Pending);
+        }
         if walk.invalid.is_none() {
             if let Some((position, length)) = walk.scanner.next_read() {
                 if self.must_write_indexes(&walk) {
@@ -643,6 +679,11 @@ impl Recovery {
             }
             walk.invalid = walk.scanner.finish().err();
         }
+        if let Some(position) = self.find_misplaced(&walk) {
+            self.misplaced = Some((walk.files.base, position));
+            self.walk_again(out);
+            return Ok(Progress::Pending);
+        }
         if walk.invalid.is_some() && !walk.recovers {
             // A cleanly closed segment is invalid, so it is recovered from its start.
             let segment = walk.files.base;
@@ -651,6 +692,19 @@ impl Recovery {
             return self.continue_walk(now, walk, out);
         }
         self.end_segment(now, walk, out)
+    }
+
+    /// No successor can refute the last batch of a log. But a real gap there is either below the
+    /// checkpoints, or was only just copied from a leader.
+    fn find_misplaced(&self, walk: &Walk) -> Option<u64> {
+        let jump = walk.jump.filter(|_| self.misplaced.is_none())?;
+        let (config, found) = (&self.params.config, &self.found);
+        let is_new = |(_, committed): &(_, Offset)| walk.end > found.recovery_point.max(*committed);
+        let is_doubtful = config.is_replicated
+            && !(config.compact || found.first_dirty.is_some())
+            && self.waiting.iter().all(|it| it.log_bytes == 0)
+            && self.set_aside.as_ref().is_some_and(is_new);
+        (jump.is_refuted || (is_doubtful && jump.is_one_bit())).then_some(jump.position)
     }
 
     /// Finishes a segment. The log ends with it if it has invalid bytes or batches are missing.

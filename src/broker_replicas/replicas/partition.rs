@@ -87,7 +87,7 @@ impl Partition {
     ) {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
-        log.set_replicated(state.replicas.len() > 1);
+        log.set_replicated(state.replicas.len() > 1, state.leader_epoch);
         self.is_in_sync = state.isr.contains(&node);
         self.has_been_in_sync |= self.is_in_sync
             && state.leader != NodeId::NONE

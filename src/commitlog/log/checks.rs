@@ -14,7 +14,8 @@ use crate::segment_check::{CheckReason, Fault, SegmentCheck};
 
 impl Log {
     /// Sets [`crate::LogConfig::is_replicated`], also for a recovery that has just begun.
-    pub fn set_replicated(&mut self, is_replicated: bool) {
+    /// That judges the batches by the partition's leader `epoch`.
+    pub fn set_replicated(&mut self, is_replicated: bool, epoch: LeaderEpoch) {
         let was_replicated = std::mem::replace(&mut self.config.is_replicated, is_replicated);
         if is_replicated
             && !was_replicated
@@ -25,7 +26,7 @@ impl Log {
             self.epochs.keep_from(self.segments[0].base);
         }
         if let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() {
-            recovery.set_replicated(is_replicated);
+            recovery.set_replicated(is_replicated, epoch);
         }
     }
 

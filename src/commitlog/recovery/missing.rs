@@ -1,6 +1,6 @@
 //! Finds the evidence of segment files that the log has not deleted itself (decision 0083).
 
-use base::{Offset, SortedSet};
+use base::{LeaderEpoch, Offset, SortedSet};
 
 use super::{Mode, Recovery};
 use crate::names;
@@ -8,7 +8,8 @@ use crate::recovery_case::Case;
 use crate::segment::Segment;
 
 impl Recovery {
-    pub(crate) fn set_replicated(&mut self, is_replicated: bool) {
+    pub(crate) fn set_replicated(&mut self, is_replicated: bool, epoch: LeaderEpoch) {
+        self.flips.current = is_replicated.then_some(epoch);
         self.params.config.is_replicated = is_replicated;
     }
 

@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use base::{LeaderEpoch, Offset};
 use io_api::FileRef;
 
+use super::epoch_flips::EpochFlips;
+use super::misplaced::Jump;
 use super::rebuild::Rebuild;
 use crate::batch_positions::{BatchPosition, BatchPositions};
 use crate::config::LogConfig;
@@ -23,6 +25,10 @@ pub(super) struct Walk {
     pub(super) rewritten: Option<(u64, u32)>,
     /// The segment that was last offered to be set aside.
     pub(super) offered: Option<Offset>,
+    /// Set if the last valid batch follows a gap.
+    pub(super) jump: Option<Jump>,
+    /// The position of a batch that an earlier walk has found to be misplaced.
+    pub(super) misplaced: Option<u64>,
     pub(super) scanner: Scanner,
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,
@@ -45,6 +51,7 @@ impl Walk {
         config: &LogConfig,
         (epochs, log_start): (&mut Epochs, Offset),
         rebuild: &mut Rebuild,
+        flips: &mut EpochFlips,
     ) -> bool {
         let base = self.files.base;
         let loaded = (!self.recovers).then(|| self.index.offsets().last().copied()).flatten();
@@ -53,10 +60,14 @@ impl Walk {
         let mut in_order = true;
         let walked = self.scanner.feed(bytes, |position, header, records| {
             let next = header.next_offset();
-            in_order = header.base_offset >= *end && index::fits(base, header.last_offset());
+            in_order = header.base_offset >= *end
+                && index::fits(base, header.last_offset())
+                && self.misplaced != Some(position);
             if !in_order {
+                self.jump.iter_mut().for_each(|jump| jump.compare(header));
                 return ControlFlow::Break(());
             }
+            self.jump = Jump::of(position, *end, header).filter(|_| position == 0 || *end > base);
             let at = u32::try_from(position).expect("oversized segments were rejected");
             if position == 0 {
                 self.first_timestamp = Some(header.max_timestamp);
@@ -76,6 +87,7 @@ impl Walk {
                 self.index.set_bytes_since_entry(size as u64);
                 self.index.raise_largest(base, header);
             }
+            flips.take(base, position, header, epochs);
             new_epoch |= epochs.drop_unused(header.leader_epoch, header.base_offset);
             if header.leader_epoch > epochs.latest().unwrap_or(LeaderEpoch::NONE) {
                 new_epoch |= epochs.assign(header.leader_epoch, header.base_offset);

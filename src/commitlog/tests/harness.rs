@@ -203,7 +203,7 @@ impl Bench {
         Self::run_new(Disk::default(), log, out)
     }
 
-    fn run_new(disk: Disk, log: Log, out: LogEffects) -> Self {
+    pub(crate) fn run_new(disk: Disk, log: Log, out: LogEffects) -> Self {
         let now = Now { mono: Instant::from_nanos(1), wall_ms: 1_000_000 };
         let mut bench = Self { disk, log, out, events: Vec::new(), now };
         bench.run();

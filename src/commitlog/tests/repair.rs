@@ -3,6 +3,7 @@
 use base::{ProducerEpoch, ProducerId, SharedRate};
 use records::{ControlKey, ControlType};
 
+use super::harness::params;
 use super::*;
 use crate::{CheckReason, ReplicaCopy};
 
@@ -217,7 +218,7 @@ fn a_deletion_without_a_checkpoint_is_no_damage() {
     // A log that is not replicated deletes as release 0.3.0 does, and leaves only `.deleted` files.
     for is_replicated in [true, false] {
         let (mut bench, mut disks) = (healthy(), Vec::new());
-        bench.log.set_replicated(is_replicated);
+        bench.log.set_replicated(is_replicated, LeaderEpoch(0));
         bench.log.delete_records(bench.now, Offset(13), &mut bench.out).unwrap();
         bench.at_every_step(|_, disk| disks.push(disk));
         bench.run_timer();
@@ -263,12 +264,43 @@ fn a_gap_after_a_corrupt_segment_is_found_too() {
 #[test]
 fn a_deletion_from_before_the_second_replica_is_no_damage() {
     let mut bench = healthy();
-    bench.log.set_replicated(false);
+    bench.log.set_replicated(false, LeaderEpoch(0));
     bench.log.delete_records(bench.now, Offset(13), &mut bench.out).unwrap();
     bench.run();
     bench.run_timer();
-    bench.log.set_replicated(true);
+    bench.log.set_replicated(true, LeaderEpoch(0));
     bench.log.assign_leader_epoch(bench.now, LeaderEpoch(0), &mut bench.out);
     bench.run();
     assert!(!Bench::open(bench.disk, config(), Checkpoints::default()).log.has_damaged_segments());
+}
+
+#[test]
+fn recovery_does_not_take_a_flipped_offset_for_a_gap() {
+    // The batch of the last segment that gains 256 offsets, the high watermark, and the log end.
+    for (batch, committed, end) in [(0, 30, 24), (1, 30, 26), (2, 30, 28), (2, 286, 286)] {
+        for clean_shutdown in [false, true] {
+            let (mut bench, mut out) = (healthy(), Vec::new());
+            flip(&mut bench, 24, batch * batch_bytes() + 6);
+            let found = Checkpoints { clean_shutdown, recovery_point: END, ..Default::default() };
+            let mut log = Log::open(params(config()), found, &mut out);
+            log.set_corrupt_aside(crate::SetAsideFiles::new(1 << 20), Offset(committed));
+            assert_eq!(Bench::run_new(bench.close(), log, out).log.end_offset(), Offset(end));
+        }
+    }
+}
+
+#[test]
+fn recovery_corrects_an_epoch_that_its_successor_or_the_metadata_refutes() {
+    // The segment, the batch, the byte of its header, and the latest epoch afterwards.
+    for (base, batch, byte, latest) in
+        [(0, 0, 15, 0), (6, 2, 15, 0), (24, 2, 14, 0), (24, 2, 15, 1)]
+    {
+        let (mut bench, mut out) = (healthy(), Vec::new());
+        flip(&mut bench, base, batch * batch_bytes() + byte);
+        let mut log = Log::open(params(config()), Checkpoints::default(), &mut out);
+        log.set_replicated(true, LeaderEpoch(0));
+        let bench = Bench::run_new(bench.disk, log, out);
+        assert_eq!(bench.log.latest_leader_epoch(), Some(LeaderEpoch(latest)));
+        assert_eq!(content(&bench) == content(&healthy()), latest == 0);
+    }
 }
