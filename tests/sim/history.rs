@@ -107,6 +107,8 @@ pub(crate) struct PartitionHistory {
     /// The offsets of the tombstones that compaction has removed, by key.
     pub(crate) deleted: BTreeMap<u64, i64>,
     pub(crate) batches: BTreeMap<BatchId, SentBatch>,
+    /// When each idempotent batch was last sent again.
+    pub(crate) resent: BTreeMap<BatchId, PowerCycle>,
     /// The acknowledged or fetched records, by offset.
     pub(crate) log: BTreeMap<i64, Seen>,
     pub(crate) process_epoch: ProcessEpoch,

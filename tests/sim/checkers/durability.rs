@@ -106,7 +106,7 @@ fn may_be_lost(partition: &PartitionHistory, seen: &Seen, cycle: PowerCycle) -> 
 }
 
 /// The record at `offset` was last seen in the power cycle `known` and is lost. All later records
-/// that existed then must be lost too.
+/// that existed then must be lost too, although a retry can store one at its old offset again.
 fn lose_from(
     partition: &mut PartitionHistory,
     offset: i64,
@@ -116,6 +116,7 @@ fn lose_from(
     let survivor = partition
         .log
         .range(offset..)
+        .filter(|(_, seen)| partition.resent.get(&seen.record.batch).is_none_or(|it| *it <= known))
         .find(|(_, seen)| seen.last_cycle == cycle && seen.first_cycle <= known);
     if let Some((&survivor, seen)) = survivor {
         return Err(Violation(format!(

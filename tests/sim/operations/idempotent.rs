@@ -51,7 +51,11 @@ pub(crate) fn sample(
             let version = version(random, 0..=5);
             Some(Operation::InitProducerId(InitProducerId { version }))
         }
-        Next::Retry(pending) => Some(produce(random, history, producer, tp, &pending)),
+        Next::Retry(pending) => {
+            let cycle = history.cycle;
+            history.partition(tp).resent.insert(pending.batch, cycle);
+            Some(produce(random, history, producer, tp, &pending))
+        }
         Next::New => {
             let pending = new_batch(random, history, producer, tp);
             let operation = produce(random, history, producer, tp, &pending);
