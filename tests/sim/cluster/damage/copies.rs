@@ -46,10 +46,12 @@ pub(super) fn in_logs(disk: &Disk, trimmed_to: i64, has_lost_power: bool) -> BTr
             false => segments(disk, partition).into_iter().filter_map(read).collect(),
         };
         let start = files.keys().next().and_then(|path| base_offset(path)).unwrap_or(0);
-        let mut next = start..=start.max(if partition == 0 { trimmed_to } else { 0 });
+        let log_start = if partition == 0 { trimmed_to } else { 0 };
+        let mut next = start..=start.max(log_start);
         let log = files.values().flat_map(|bytes| intact(bytes)).take_while(|batch| {
             let end = batch.header().next_offset().0;
-            std::mem::replace(&mut next, end..=end).contains(&batch.header().base_offset.0)
+            std::mem::replace(&mut next, end..=end.max(log_start))
+                .contains(&batch.header().base_offset.0)
         });
         found.extend(log.map(|batch| Stored::of(partition, &batch)));
     }
