@@ -92,7 +92,7 @@ fn main() -> ExitCode {
 /// Runs the full-length black-box campaigns, the crash-point simulation and the fuzz targets.
 fn run_campaign(name: &str) -> Result<(), String> {
     let filter = format!("campaign::{name}");
-    let fuzz: &[&str] = &["run", "--quiet", "--profile", "sim", "-p", "fuzz"];
+    let fuzz: &[&str] = &["run", "--quiet", "--profile", "sim", "-p", "fuzz", "--example=campaign"];
     let sim = ["run", "--quiet", "--profile", "sim", "-p", "sim"];
     let boundaries = &[&sim[..], &["--", "--boundaries", "--seeds", "0..10"]].concat()[..];
     let cases = ["test", "--quiet", "-p", "blackbox", "--test", "cases", "--"];
@@ -119,7 +119,7 @@ fn run_campaign(name: &str) -> Result<(), String> {
 
 /// Debian has no `helm`, so the chart's tests are not part of `cargo xtask test`.
 fn run_chart() -> Result<(), String> {
-    let build = "build --profile sim --quiet";
+    let build = "build --profile sim --quiet --bin corelane";
     let test = "test --quiet -p blackbox --test cases -- --ignored deployment::chart::";
     let is_built = std::env::var_os("CORELANE_BIN").is_some();
     for line in (!is_built).then_some(build).into_iter().chain([test]) {

@@ -62,14 +62,14 @@ pub const JAVA: Prerequisite = Prerequisite::packages(
 pub const MAVEN: Prerequisite =
     Prerequisite::packages("Maven", ["maven", "maven"], || have_versions(&["mvn"]));
 
-/// The packages link these, and so does the debug build of the tests.
+/// The packages link these, and so does the optimised build of the tests.
 pub const SYSTEM_LIBRARIES: Prerequisite = Prerequisite::packages(
     "the headers of OpenSSL and zstd",
     ["libssl-dev libzstd-dev pkg-config", "openssl-devel libzstd-devel pkgconf"],
     || succeeds("pkg-config", &["openssl", "libzstd"]),
 );
 
-/// What the unit tests and the smoke test need.
+/// What every run of `cargo xtask test` needs.
 pub const BASIC: &[Prerequisite] = &[
     SYSTEM_LIBRARIES,
     // The build of glommio runs it.
@@ -167,7 +167,7 @@ fn java_major(text: &str) -> Option<u32> {
     version.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-fn is_root() -> bool {
+pub(crate) fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")
 }
 

@@ -19,7 +19,10 @@ pub struct Options {
     /// Run only this step; may be given several times.
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
-    /// Run lints, unit tests, a short simulation and a smoke test. Needs no JVM or browser.
+    /// Leave out this step; may be given several times.
+    #[arg(long, value_name = "STEP")]
+    skip: Vec<String>,
+    /// Run the lints of Rust and the tests of `cargo test`. Needs no JVM or browser.
     #[arg(long)]
     quick: bool,
     /// Run the static checks, and the tests of the crates that differ from this commit [default:
@@ -41,6 +44,8 @@ struct Run {
     installation: Installation,
     /// The steps that were named, if any.
     only: Vec<String>,
+    /// The steps to leave out.
+    skip: Vec<String>,
     /// Without one, all tests run.
     selection: Option<Selection>,
 }
@@ -55,8 +60,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         None if options.quick => (steps::QUICK, " --quick".to_owned()),
         None => (steps::FULL, String::new()),
     };
-    if let Some(unknown) = options.only.iter().find(|name| !steps.iter().any(|s| s.name == **name))
-    {
+    let mut named = options.only.iter().chain(&options.skip);
+    if let Some(unknown) = named.find(|name| !steps.iter().any(|step| step.name == **name)) {
         let is_quick = steps::QUICK.iter().any(|step| step.name == unknown);
         let hint = if is_quick { ", and this one needs --quick" } else { "" };
         return Err(format!(
@@ -109,11 +114,13 @@ impl Run {
         let selection = options.changed.as_ref().map(select).transpose()?;
         let installation =
             if options.no_install { Installation::Forbidden } else { Installation::Allowed };
-        Ok(Self { root, installation, only: options.only.clone(), selection })
+        let (only, skip) = (options.only.clone(), options.skip.clone());
+        Ok(Self { root, installation, only, skip, selection })
     }
 
     fn triggers(&self, step: &Step) -> bool {
-        if !self.only.is_empty() && !self.only.iter().any(|name| name == step.name) {
+        let is_in = |names: &[String]| names.iter().any(|name| name == step.name);
+        if is_in(&self.skip) || (!self.only.is_empty() && !is_in(&self.only)) {
             return false;
         }
         let Some(Selection { crates, modules, .. }) = &self.selection else { return true };

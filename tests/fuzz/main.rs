@@ -64,7 +64,8 @@ fn fuzz_for(target: &Target, duration: Duration) -> bool {
             Ok(false) => rejected += 1,
             Err(_) => {
                 println!("{}: seed {seed} panicked", target.name);
-                println!("rerun: cargo run --profile sim -p fuzz -- {} --seed {seed}", target.name);
+                let command = "cargo run --profile sim -p fuzz --example campaign";
+                println!("rerun: {command} -- {} --seed {seed}", target.name);
                 return false;
             }
         }

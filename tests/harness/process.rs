@@ -188,7 +188,8 @@ pub fn own_cpu_seconds() -> Result<f64, String> {
 /// # Errors
 /// There is no such process or signal.
 pub fn signal(pid: u32, name: &str) -> Result<(), String> {
-    let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status();
+    // The shell has `kill` built in, whereas a minimal system lacks the program.
+    let status = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
     if !status.is_ok_and(|status| status.success()) {
         return Err(format!("kill -{name} {pid} failed"));
     }

@@ -37,10 +37,6 @@ pub fn in_workspace(mut command: Command) -> Command {
             command.env_remove(&name);
         }
     }
-    if env::var_os("CI").is_some() {
-        // CI builds nothing twice, and panics still report their file and line.
-        command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "0");
-    }
     // Java 17 takes its character set from the locale, and a minimal system has none.
     command.env("LC_ALL", "C.UTF-8").current_dir(workspace_root());
     command

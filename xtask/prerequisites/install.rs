@@ -3,13 +3,18 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use super::{Prerequisite, has_apt, have_versions, is_root};
+use super::{Prerequisite, has_apt, have_versions, is_root, lacks_no_debian_package};
 use crate::process::succeed;
 
 const APT_INSTALL: &str =
     "DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove --no-install-recommends";
-/// Debian starts the services of a package when it installs it.
-const PACKAGES_WITH_SERVICES: [&str; 2] = ["krb5-admin-server", "prometheus"];
+/// Installing the first package also installs the second, and enables and starts the service of
+/// that name. The tests start their own servers.
+const SERVICES: [(&str, &str); 3] = [
+    ("krb5-admin-server", "krb5-admin-server"),
+    ("krb5-admin-server", "krb5-kdc"),
+    ("prometheus", "prometheus"),
+];
 
 /// Whether the system may be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,15 +48,13 @@ fn install(missing: &[&Prerequisite]) -> Result<(), String> {
     if !packages.is_empty() {
         lines.extend(["apt-get update".into(), format!("{APT_INSTALL} {}", packages.join(" "))]);
     }
+    lines.extend(disable_new_services(&packages, |name| lacks_no_debian_package(&[name])));
     lines.extend(missing.iter().filter_map(|it| it.command.map(str::to_owned)));
 
     println!("The tests need these, which this machine lacks:");
     missing.iter().for_each(|it| println!("  {}", it.name));
     println!("These commands run as root to provide them (--no-install prevents that):");
     lines.iter().for_each(|line| println!("  {line}"));
-    for package in PACKAGES_WITH_SERVICES.iter().filter(|it| packages.contains(it)) {
-        println!("Debian also enables the service of {package}. The tests do not use it.");
-    }
 
     let shell = if is_root() { &["sh", "-c"][..] } else { &["sudo", "sh", "-c"] };
     if shell[0] == "sudo" && !have_versions(&["sudo"]) {
@@ -66,4 +69,25 @@ fn install(missing: &[&Prerequisite]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// The commands that turn off the services of `packages`, except those that the machine had before.
+fn disable_new_services(packages: &[&str], is_installed: impl Fn(&str) -> bool) -> Vec<String> {
+    SERVICES
+        .iter()
+        .filter(|(package, service)| packages.contains(package) && !is_installed(service))
+        .map(|(_, service)| format!("invoke-rc.d {service} stop; systemctl disable {service}"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_services_that_the_installation_adds_are_disabled() {
+        let lines = disable_new_services(&["git", "krb5-admin-server"], |name| name == "krb5-kdc");
+        let expected = "invoke-rc.d krb5-admin-server stop; systemctl disable krb5-admin-server";
+        assert_eq!(lines, [expected]);
+    }
 }

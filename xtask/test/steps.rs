@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use harness::Tool;
+use harness::{Child, Tool};
 
 use self::Trigger::{Always, Crate, Crates, Modules, Never, Tests};
 use super::Run;
@@ -57,9 +58,13 @@ pub(super) const QUICK: &[Step] = &[
     FMT,
     TIDY,
     CLIPPY,
-    step("unit", "unit tests that need no other language", Always, |_| quick_unit()),
-    step("sim", "a few simulator seeds", Always, |run| quick_sim(&run.root)),
-    step("smoke", "three nodes of the debug binary", Always, |run| smoke(&run.root, None)),
+    step("unit", "unit and property tests", Always, |run| {
+        test_crates(run, &format!("all() - {SHORT_SIMULATION} - {THREE_NODES}"), &[])
+    }),
+    step("sim", "a few simulator seeds", Always, |run| test_crates(run, SHORT_SIMULATION, &[])),
+    step("smoke", "three nodes of the debug binary", Always, |run| {
+        test_crates(run, THREE_NODES, &[])
+    }),
 ];
 
 pub(super) const FULL: &[Step] = &[
@@ -73,7 +78,7 @@ pub(super) const FULL: &[Step] = &[
     TIDY,
     step("python", "install Python packages into target/python", Always, |run| python(&run.root)),
     step("shellcheck", "shell lints", Always, |run| shellcheck(&run.root)),
-    step("actionlint", "lint the hosted CI workflow", Always, |run| actionlint(&run.root)),
+    step("actionlint", "lint the hosted workflows", Always, |run| actionlint(&run.root)),
     step("ruff", "Python lints and types (ruff and mypy)", Always, |run| ruff(&run.root)),
     step("javascript", "lint and type-check the console", Always, |run| javascript(&run.root)),
     step("kafka", "fetch Kafka into target/kafka and compile the Java programs", Tests, |_| {
@@ -82,40 +87,50 @@ pub(super) const FULL: &[Step] = &[
     step("deny", "licences and sources of the dependencies", Always, |_| deny()),
     CLIPPY,
     step("doc", "the API documentation, without warnings", Always, |run| doc(&run.root)),
-    step("unit", "unit tests", Crates, unit),
+    step("unit", "the tests of `cargo test`", Crates, |run| test_crates(run, "all()", &[])),
+    step("system", "tests of io_uring, of the test tools, and with other programs", Crates, system),
     step("glommio", "three nodes of the debug binary on glommio", Crate("runtime"), |run| {
-        smoke(&run.root, Some("glommio"))
+        test_debug_binary(&run.root, "smoke::", Some("glommio"))
+    }),
+    step("bundled", "key stores and certificates with the bundled OpenSSL", Crate("tls"), |run| {
+        test_debug_binary(&run.root, "tls::(stores|chains)", None)
     }),
     step("loom", "model checking of the mesh", Crate("mesh"), |run| loom(&run.root)),
     step("build", "the optimised binary", Modules, |run| {
         // One build of both keeps more cores busy.
-        build(&run.root, if run.triggers(&SIM) { &["--bins", "--test=*"] } else { BINARY })
+        build(&run.root, if run.triggers(&SIM) { &["--bins", SCENARIOS] } else { BINARY })
     }),
     step("budgets", "instructions and allocations per request", Never, |run| budgets(&run.root)),
     SIM,
     step("blackbox", "real tools and clients against the optimised binary", Modules, blackbox),
+    step("root", "the black-box tests that switch users, with sudo", Modules, |run| {
+        as_root(&run.root)
+    }),
 ];
 
-// Cargo resolves features per selection of packages, so each profile has one selection. Another
-// would compile the shared dependencies again. Filters choose the tests.
+// Cargo resolves features per selection of packages, and compiles a dependency again if they
+// differ. So the steps share these selections, and filters choose the tests.
 
-/// The debug build has glommio, and links the system's libraries as the packages do.
-const FEATURES: [&str; 2] = [
+/// The build of `cargo test`, with the other crates and glommio. `tests/quick/Cargo.toml` keeps the
+/// features of their dependencies equal.
+const DEV_BUILD: &[&str] = &["--workspace", "--features=corelane/glommio"];
+/// The build of the profile `sim`. It links the system's libraries, as the packages do.
+const SIM_BUILD: &[&str] = &[
+    "--package=corelane",
+    "--package=sim",
     "--no-default-features",
-    "--features=corelane/azure,corelane/gcs,corelane/glommio,corelane/system-zstd",
+    "--features=corelane/azure,corelane/gcs,corelane/gssapi,corelane/system-zstd",
 ];
-/// The build that has every test but the simulator's scenarios.
-const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", FEATURES[0], FEATURES[1]];
-/// The build of the profile `sim`. It has the default features, so the budgets and the black-box
-/// tests see the bundled libraries.
-const SIM_BUILD: &[&str] = &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi"];
 const BINARY: &[&str] = &["--bin=corelane"];
+const SCENARIOS: &str = "--test=scenarios";
 
 const BLACKBOX_TESTS: &str = "binary_id(blackbox::cases)";
-const SIM_TESTS: &str = "(package(=sim) & kind(test))";
-/// Tests that need Java, Python, FUSE, io_uring or rclone.
-const NEEDS_MORE_THAN_RUST: &str =
-    "(package(/^(runtime|uring|crossproof|faultfs)$/) | test(/^tests::s3::/))";
+const SHORT_SIMULATION: &str = "binary_id(quick::simulation)";
+const THREE_NODES: &str = "binary_id(corelane::three_nodes)";
+/// The ignored tests that do not run on their own: a measurement and a child process.
+const MANUAL_TESTS: &str = "test(/^(balancing::tests::scale|panic::tests)::/)";
+/// The black-box tests that need root.
+const ROOT_TESTS: [&str; 2] = ["many_shards::", "start::inaccessible_log_dir_is_reported"];
 
 fn fmt(root: &Path) -> Result<(), String> {
     cargo(root, &["fmt", "--all", "--check"])
@@ -123,20 +138,20 @@ fn fmt(root: &Path) -> Result<(), String> {
 
 fn clippy(root: &Path) -> Result<(), String> {
     // The first selection omits a target with `test = false`.
-    ["--all-targets", "--test=scenarios"].into_iter().try_for_each(|targets| {
-        let command = ["clippy", "--workspace", targets];
-        cargo(root, &[&command[..], &FEATURES, &["--", "-D", "warnings"]].concat())
+    ["--all-targets", SCENARIOS].into_iter().try_for_each(|targets| {
+        cargo(root, &[&["clippy", targets], DEV_BUILD, &["--", "-D", "warnings"]].concat())
     })
 }
 
 fn doc(root: &Path) -> Result<(), String> {
-    let mut command = cargo_command(root, &["doc", "--workspace", "--no-deps", "--lib"]);
-    succeed(command.args(FEATURES).env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
+    let mut command = cargo_command(root, &["doc", "--no-deps", "--lib"]);
+    succeed(command.args(DEV_BUILD).env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
 }
 
 fn actionlint(root: &Path) -> Result<(), String> {
     let mut command = Command::new(Tool::ACTIONLINT.path()?);
-    succeed(command.arg(".github/workflows/ci.yml").current_dir(root), "actionlint")
+    let workflows = ["ci", "sweep"].map(|name| format!(".github/workflows/{name}.yml"));
+    succeed(command.args(workflows).current_dir(root), "actionlint")
 }
 
 fn shellcheck(root: &Path) -> Result<(), String> {
@@ -177,30 +192,30 @@ fn deny() -> Result<(), String> {
     succeed(&mut command, "cargo deny")
 }
 
-fn unit(run: &Run) -> Result<(), String> {
-    let crates = run.selection.as_ref().map(|it| format!("package(/^({})$/)", any_of(&it.crates)));
-    let tests = crates.as_deref().unwrap_or("all()");
-    let mut command = nextest(&format!("{tests} - {BLACKBOX_TESTS}"))?;
-    succeed(command.args(DEV_BUILD).args(allow_no_tests(run)), "cargo nextest")
+/// Runs the tests of the selected crates that match `filter`.
+fn test_crates(run: &Run, filter: &str, arguments: &[&str]) -> Result<(), String> {
+    let selected = run.selection.as_ref().map_or("all()".to_owned(), |it| packages(&it.crates));
+    let mut command = nextest(&format!("({filter}) & {selected}"))?;
+    succeed(command.args(arguments).args(allow_no_tests(run)), "cargo nextest")
 }
 
-fn quick_unit() -> Result<(), String> {
-    let filter = format!("all() - {BLACKBOX_TESTS} - {NEEDS_MORE_THAN_RUST}");
-    succeed(nextest(&filter)?.args(DEV_BUILD), "cargo nextest")
+/// The tests of crates that `cargo test` leaves out, and those that it ignores.
+fn system(run: &Run) -> Result<(), String> {
+    let defaults = packages(&default_members(&run.root)?);
+    test_crates(run, &format!("all() - {defaults} - {BLACKBOX_TESTS}"), DEV_BUILD)?;
+    let arguments = [DEV_BUILD, &["--run-ignored=only"]].concat();
+    test_crates(run, &format!("{defaults} - {MANUAL_TESTS}"), &arguments)
 }
 
-fn quick_sim(root: &Path) -> Result<(), String> {
-    cargo(root, &[&["build"], DEV_BUILD].concat())?;
-    for arguments in ["--seeds 0..10", "--cluster --seeds 0..4"] {
-        let mut sim = Command::new(root.join("target/debug/sim"));
-        succeed(sim.args(arguments.split(' ')), &format!("sim {arguments}"))?;
-    }
-    Ok(())
+fn default_members(root: &Path) -> Result<BTreeSet<String>, String> {
+    let mut tree = cargo_command(root, &["tree", "--depth=0", "--prefix=none"]);
+    let lines = Child::run(&mut tree, Duration::from_secs(600))?.stdout;
+    Ok(lines.lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect())
 }
 
-fn smoke(root: &Path, backend: Option<&str>) -> Result<(), String> {
-    cargo(root, &[&["build"], DEV_BUILD].concat())?;
-    let mut command = nextest(&format!("{BLACKBOX_TESTS} & test(/^smoke::/)"))?;
+/// Runs black-box tests for what only the debug binary has.
+fn test_debug_binary(root: &Path, prefix: &str, backend: Option<&str>) -> Result<(), String> {
+    let mut command = nextest(&format!("{BLACKBOX_TESTS} & test(/^{prefix}/)"))?;
     command.args(DEV_BUILD).env("CORELANE_BIN", root.join("target/debug/corelane"));
     command.envs(backend.map(|name| ("CORELANE_TEST_BACKEND", name)));
     succeed(&mut command, "cargo nextest")
@@ -235,7 +250,7 @@ fn build(root: &Path, targets: &[&str]) -> Result<(), String> {
 }
 
 fn budgets(root: &Path) -> Result<(), String> {
-    // The build of the step `unit`, which includes this program.
+    // The build of the step `system`, which includes this program.
     cargo(root, &[&["test", "--quiet", "--no-run"], DEV_BUILD].concat())?;
     let mut command = Command::new(root.join("target/debug/bench"));
     command.args(["counts", "--requests", "300", "--budgets"]).arg(root.join("bench/budgets.txt"));
@@ -244,16 +259,28 @@ fn budgets(root: &Path) -> Result<(), String> {
 }
 
 fn sim() -> Result<(), String> {
-    let mut command = nextest(SIM_TESTS)?;
-    succeed(command.args(["--cargo-profile", "sim", "--test=*"]).args(SIM_BUILD), "cargo nextest")
+    let mut command = nextest("all()")?;
+    succeed(command.args(["--cargo-profile", "sim", SCENARIOS]).args(SIM_BUILD), "cargo nextest")
 }
 
 fn blackbox(run: &Run) -> Result<(), String> {
     let modules = run.selection.as_ref().map(|it| format!("test(/^({})::/)", any_of(&it.modules)));
     let tests = modules.as_deref().unwrap_or("all()");
-    let mut command = nextest(&format!("{BLACKBOX_TESTS} & {tests}"))?;
+    let root_tests = ROOT_TESTS.join("|");
+    let mut command = nextest(&format!("{BLACKBOX_TESTS} & {tests} - test(/^({root_tests})/)"))?;
     use_optimised_binary(&run.root, command.args(allow_no_tests(run)))?;
     succeed(command.args(["--profile", "blackbox"]).args(DEV_BUILD), "cargo nextest")
+}
+
+/// Only the test program runs as root, so the build directory stays the user's.
+fn as_root(root: &Path) -> Result<(), String> {
+    let mut command = cargo_command(root, &[&["test", "--test=cases"], DEV_BUILD].concat());
+    use_optimised_binary(root, &mut command)?;
+    if !prerequisites::is_root() {
+        let runner = "sudo --preserve-env=CORELANE_BIN,CORELANE_TEST_BACKEND,CORELANE_TEST_TARGET";
+        command.args(["--config", &format!("target.'cfg(unix)'.runner='{runner}'")]);
+    }
+    succeed(command.arg("--").args(ROOT_TESTS), "cargo test")
 }
 
 fn use_optimised_binary(root: &Path, command: &mut Command) -> Result<(), String> {
@@ -274,6 +301,10 @@ fn nextest(filter: &str) -> Result<Command, String> {
 /// A selection may consist of campaigns, or of crates without tests.
 fn allow_no_tests(run: &Run) -> Option<&'static str> {
     run.selection.is_some().then_some("--no-tests=warn")
+}
+
+fn packages(names: &BTreeSet<String>) -> String {
+    format!("package(/^({})$/)", any_of(names))
 }
 
 fn any_of(names: &BTreeSet<String>) -> String {

@@ -22,6 +22,7 @@ fn store(server: &S3Server, settings: &str) -> Store {
 }
 
 #[test]
+#[ignore = "needs rclone; `cargo xtask test` runs it"]
 fn segments_round_trip_in_one_part_or_several() {
     let ((bucket, server), keys) = (start(), tempfile::tempdir().unwrap());
     for (settings, size) in [
@@ -36,6 +37,7 @@ fn segments_round_trip_in_one_part_or_several() {
 }
 
 #[test]
+#[ignore = "needs rclone; `cargo xtask test` runs it"]
 fn failures_name_their_cause() {
     let (bucket, server) = start();
     write_damaged(&bucket.path());

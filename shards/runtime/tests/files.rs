@@ -328,10 +328,13 @@ fn discarded_files_are_freed_at_the_scheduled_rate() {
 }
 
 /// Runs an ignored test in a process of an unprivileged user, since root bypasses permissions.
-fn run_unprivileged(name: &str, dir: &Path) {
-    let status = Command::new("setpriv")
-        .args(["--reuid=65534", "--regid=65534", "--clear-groups"])
-        .arg(copied_test(dir))
+fn run_unprivileged(program: &Path, name: &str, dir: &Path) {
+    let mut setpriv = Command::new("setpriv");
+    if rustix::process::geteuid().is_root() {
+        setpriv.args(["--reuid=65534", "--regid=65534", "--clear-groups"]);
+    }
+    let status = setpriv
+        .arg(program)
         .args(["--exact", name, "--ignored", "--nocapture"])
         .env("TEST_DIR", dir)
         .status()
@@ -352,19 +355,22 @@ fn copied_test(dir: &Path) -> PathBuf {
 #[test]
 fn permission_errors_are_reported_and_read_only_files_are_readable() {
     let dir = tempfile::tempdir().expect("a directory");
-    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("permits");
+    let program = copied_test(dir.path());
     fs::write(dir.path().join("readable"), b"words").expect("writes");
     fs::write(dir.path().join("secret"), b"words").expect("writes");
     fs::create_dir(dir.path().join("kept")).expect("makes");
     fs::write(dir.path().join("kept/words"), b"words").expect("writes");
-    let secret = fs::Permissions::from_mode(0o600);
-    fs::set_permissions(dir.path().join("secret"), secret).expect("permits");
-    run_unprivileged("permissions_of_another_user", dir.path());
+    let permit = |(name, mode)| {
+        fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
+    };
+    [("readable", 0o444), ("secret", 0), ("kept", 0o555), ("", 0o555)].into_iter().for_each(permit);
+    run_unprivileged(&program, "permissions_of_an_unprivileged_user", dir.path());
+    [("kept", 0o755), ("", 0o755)].into_iter().for_each(permit);
 }
 
 #[test]
-#[ignore = "run as another user by the test above"]
-fn permissions_of_another_user() {
+#[ignore = "run without privileges by the test above"]
+fn permissions_of_an_unprivileged_user() {
     let dir = PathBuf::from(std::env::var_os("TEST_DIR").expect("given"));
     let disk = Disk::start();
     let readable = FileRef::new(dir.join("readable"));
@@ -383,30 +389,19 @@ fn permissions_of_another_user() {
     stop(disk.node);
 }
 
-/// A tmpfs of 1 MiB, unmounted on drop.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    fn mount() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=1m", "none"]).arg(dir.path());
-        assert!(mount.status().expect("mount runs").success(), "tests mount a tmpfs as root");
-        Self(dir)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let unmounted = Command::new("umount").arg("-l").arg(self.0.path()).status();
-        assert!(unmounted.expect("umount runs").success());
-    }
+#[test]
+fn full_disk_reports_no_space_and_stays_readable() {
+    let mut shell = Command::new("unshare");
+    let dir = tempfile::tempdir().expect("a directory");
+    shell.args(["--map-root-user", "--mount", "sh"]).env("TEST_DIR", dir.path());
+    fixture::in_shell(shell, r#"mount -t tmpfs -o size=1m none "$TEST_DIR""#, "small_disk_fills");
 }
 
 #[test]
-fn full_disk_reports_no_space_and_stays_readable() {
-    let (disk, small) = (Disk::start(), SmallDisk::mount());
-    let file = FileRef::new(small.0.path().join("a.log"));
+#[ignore = "run in a mount namespace by the test above"]
+fn small_disk_fills() {
+    let (disk, dir) = (Disk::start(), PathBuf::from(std::env::var_os("TEST_DIR").expect("given")));
+    let file = FileRef::new(dir.join("a.log"));
     disk.write(&file, 0, &[1; 600 << 10]).expect("writes");
     assert_eq!(kind(disk.write(&file, 600 << 10, &[2; 600 << 10])), IoErrorKind::NoSpace);
     let allocate =

@@ -86,6 +86,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs Git; `cargo xtask test` runs it"]
     fn a_worktree_has_its_own_commit_and_a_subdirectory_has_none() {
         let directory = tempfile::tempdir().unwrap();
         let [main, linked] = ["main", "linked"].map(|name| directory.path().join(name));

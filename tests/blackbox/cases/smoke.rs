@@ -1,4 +1,4 @@
-//! The built binary from format to restart. It needs no JVM: `xtask test --quick` runs it.
+//! The built binary from format to restart. The suite runs this on glommio too.
 
 use std::process::Command;
 
