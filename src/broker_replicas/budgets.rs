@@ -1,6 +1,7 @@
 //! The budgets of a node, which its data shards share. `docs/contributing/resources.md` lists them.
 
 mod disk_load;
+mod kafka_followers;
 mod logs;
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
@@ -13,6 +14,7 @@ use tiering::read::ReadBudgets;
 use crate::fetch_cache::FetchCache;
 use crate::fetch_memory::FetchMemory;
 use crate::producer_ids::ProducerIds;
+pub use kafka_followers::KafkaFollowers;
 pub(crate) use logs::{DiskBudgets, LogBudgets, Slots};
 
 /// Makes up for late timers, without a burst that would delay appends.
@@ -49,6 +51,8 @@ pub struct Budgets {
     pub(crate) logs: LogBudgets,
     /// `corelane.set.aside.bytes`, and the files that use it.
     pub set_aside: SetAsideFiles,
+    /// While there are any, a connection runs one Produce request at a time.
+    pub kafka_followers: KafkaFollowers,
     /// The memory for requests and responses.
     pub requests: RequestMemory,
     /// The memory for JoinGroup and SyncGroup requests at their coordinators.
@@ -105,6 +109,7 @@ impl Budgets {
             log_limits: LogLimits::default(),
             logs: LogBudgets::new(resources),
             set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
+            kafka_followers: KafkaFollowers::default(),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
             client_usage: NodeUsage::default(),

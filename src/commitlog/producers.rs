@@ -6,6 +6,7 @@
 //! time is only in memory, and everything else depends only on the batches.
 
 mod entry;
+mod inherited;
 mod snapshot;
 mod transactions;
 
@@ -18,6 +19,7 @@ use records::BatchHeader;
 use crate::aborted::AbortedTransaction;
 
 use entry::{Before, Entry, UNKNOWN_WRITE_TIME};
+use inherited::InheritedBatches;
 use transactions::Transactions;
 
 pub use entry::{EarlierBatch, ProducerError, ProducerState};
@@ -43,6 +45,7 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 pub(crate) struct Producers {
     entries: Map<ProducerId, Entry>,
     transactions: Transactions,
+    inherited: InheritedBatches,
     /// The changes of the unwritten batches, in order.
     unwritten: VecDeque<Change>,
     /// The offset of the newest snapshot.
@@ -104,10 +107,20 @@ impl Producers {
             return Ok(None);
         }
         match self.entries.get(&header.producer_id) {
-            Some(entry) => entry.check(header),
+            Some(entry) => match entry.check(header) {
+                Err(error @ ProducerError::OutOfOrderSequence { .. }) => {
+                    self.inherited.find(header).map(Some).ok_or(error)
+                }
+                checked => checked,
+            },
             None if self.is_full() => Err(ProducerError::TooManyProducers { limit: PRODUCERS_MAX }),
             None => Ok(None),
         }
+    }
+
+    /// This replica has become the leader of a log that ends at `end`.
+    pub(crate) fn on_elected(&mut self, now_ms: i64, end: Offset) {
+        self.inherited.on_elected(now_ms, end);
     }
 
     /// Whether new producers are refused.
@@ -175,6 +188,9 @@ impl Producers {
         records: &Bytes,
     ) -> Option<AbortedTransaction> {
         let (before, aborted) = self.apply(now_ms, header, records)?;
+        if let Before::Batch { dropped: Some(span), .. } = &before {
+            self.inherited.on_evicted(header, span);
+        }
         let (next, producer_id) = (header.next_offset(), header.producer_id);
         self.unwritten.push_back(Change { next, producer_id, before });
         aborted
@@ -198,6 +214,9 @@ impl Producers {
 
     /// Reverts the changes of all unwritten batches.
     pub(crate) fn roll_back(&mut self) {
+        if let Some(first) = self.unwritten.front() {
+            self.inherited.roll_back(first.next);
+        }
         while let Some(Change { next, producer_id, before }) = self.unwritten.pop_back() {
             let begins = self.transaction_start(producer_id);
             match before {
@@ -230,6 +249,7 @@ impl Producers {
     /// Removes the producers that have not written for `expiration_ms`, and the earliest ones
     /// beyond [`BACKDATED_MAX`], unless their transaction is open.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
+        self.inherited.expire(now_ms);
         self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
         if self.entries.len() > BACKDATED_MAX {
             let backdated = self

@@ -318,6 +318,7 @@ impl Connection {
         // overlap, because lanes and partition queues do.
         let may_start = self.in_flight.back().is_none_or(|last| {
             (class, last.claim.account.class) == (Class::Produce, Class::Produce)
+                && limits.is_pipelining
                 && self.in_flight.len() < limits.in_flight
                 && self.in_flight_bytes < limits.in_flight_bytes
         });

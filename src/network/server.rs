@@ -189,6 +189,12 @@ impl<S: Default> Server<S> {
         self.authenticator.configure(sasl);
     }
 
+    /// Sets whether a Produce request may start before its predecessor has ended.
+    #[inline]
+    pub fn set_pipelining(&mut self, is_pipelining: bool) {
+        self.budget.limits.is_pipelining = is_pipelining;
+    }
+
     /// Shares the limits on warnings and failed logins with other servers.
     pub fn set_log_limits(&mut self, limits: &LogLimits) {
         self.authenticator.set_audit_log(limits.failed_logins.clone());

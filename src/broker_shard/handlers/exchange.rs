@@ -235,6 +235,13 @@ impl<'a> Exchange<'a> {
         self.requests.server().sender(self.id)
     }
 
+    /// A Kafka follower that becomes the leader recognises only a producer's last five batches.
+    #[inline]
+    pub(super) fn limit_pipelining(&mut self) {
+        let has_kafka_followers = self.cx.setup.budgets.kafka_followers.exist(self.cx.now.mono);
+        self.requests.server_mut().set_pipelining(!has_kafka_followers);
+    }
+
     pub fn listener(&self) -> &str {
         &self.request().client.listener
     }

@@ -86,9 +86,9 @@ pub struct ProducerState {
 /// One batch of a producer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
-    last_offset: Offset,
+    pub(super) last_offset: Offset,
     timestamp: i64,
-    last_sequence: i32,
+    pub(super) last_sequence: i32,
     offset_delta: i32,
 }
 
@@ -137,6 +137,18 @@ impl Default for Entry {
 }
 
 impl Span {
+    /// Whether `header` has the same sequences.
+    #[inline(always)]
+    pub(super) fn matches(&self, header: &BatchHeader) -> bool {
+        self.last_sequence == header.last_sequence()
+            && self.first_sequence() == header.base_sequence
+    }
+
+    pub(super) fn earlier_batch(&self) -> EarlierBatch {
+        let Self { last_offset, timestamp, .. } = *self;
+        EarlierBatch { first_offset: self.first_offset(), last_offset, timestamp }
+    }
+
     fn first_sequence(&self) -> i32 {
         decrement_sequence(self.last_sequence, self.offset_delta)
     }
@@ -189,13 +201,9 @@ impl Entry {
     ) -> Result<Option<EarlierBatch>, ProducerError> {
         let producer_id = header.producer_id;
         if header.producer_epoch == self.epoch
-            && let Some(span) = self.find(header.base_sequence, header.last_sequence())
+            && let Some(span) = self.find(header)
         {
-            return Ok(Some(EarlierBatch {
-                first_offset: span.first_offset(),
-                last_offset: span.last_offset,
-                timestamp: span.timestamp,
-            }));
+            return Ok(Some(span.earlier_batch()));
         }
         if header.producer_epoch < self.epoch {
             let (found, current) = (header.producer_epoch, self.epoch);
@@ -292,10 +300,8 @@ impl Entry {
         self.batches[..usize::from(self.count)].last()
     }
 
-    fn find(&self, first_sequence: i32, last_sequence: i32) -> Option<&Span> {
-        self.batches[..usize::from(self.count)].iter().find(|span| {
-            span.last_sequence == last_sequence && span.first_sequence() == first_sequence
-        })
+    fn find(&self, header: &BatchHeader) -> Option<&Span> {
+        self.batches[..usize::from(self.count)].iter().find(|span| span.matches(header))
     }
 
     /// A new epoch clears the cached batches.

@@ -127,6 +127,37 @@ fn a_batch_is_validated_against_the_cached_batches() {
 }
 
 #[test]
+fn the_batches_of_an_earlier_leader_are_remembered_within_limits() {
+    // Each producer writes five batches before the election, and six after it.
+    let elected = |count: i64| {
+        let (mut producers, mut offsets) = (Producers::default(), (0..).map(Offset));
+        producers.on_elected(0, Offset(5 * count));
+        for sequence in 0..11 {
+            for (id, offset) in (0..count).zip(&mut offsets) {
+                let batch = batch_of(offset, (id, 0), sequence, 1, 0);
+                producers.append(0, batch.header(), &batch.record_bytes());
+            }
+        }
+        producers
+    };
+    let retry = |it: &Producers, id, sequence| verdict(it.check(&header_of((id, 0), sequence, 1)));
+    let mut producers = elected(1);
+    producers.expire(299_999, i64::MAX);
+    assert_eq!([0, 4, 5].map(|it| retry(&producers, 0, it)), ["at 0", "at 4", "after 10"]);
+    assert_eq!(verdict(producers.check(&header_of((0, 0), 0, 2))), "after 10");
+    producers.expire(300_000, i64::MAX);
+    assert_eq!(retry(&producers, 0, 0), "after 10");
+
+    let mut producers = elected(1);
+    producers.written(Offset(2));
+    producers.roll_back();
+    assert_eq!([1, 2, 3].map(|it| retry(&producers, 0, it)), ["at 1", "new", "after 1"]);
+
+    let producers = elected(2_001);
+    assert_eq!([1_995, 1_996].map(|id| retry(&producers, id, 4)), ["at 9999", "after 10"]);
+}
+
+#[test]
 fn transactions_begin_and_end_by_their_batches() {
     let mut producers = Producers::default();
     let batch = |base: i64, epoch: i16, sequence: i32| {

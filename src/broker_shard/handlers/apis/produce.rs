@@ -42,6 +42,7 @@ pub const API: Api = Api {
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    exchange.limit_pipelining();
     let mut pending = exchange.caches.spare_produces.take();
     pending.request.decode(frame)?;
     exchange.set_timeout(pending.request.timeout_ms, pending.request.acks == ALL_IN_SYNC);

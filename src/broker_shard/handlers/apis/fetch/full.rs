@@ -8,7 +8,7 @@ use protocol::ErrorCode;
 use shard_messages::{FetchDelay, FetchMode, FetchParams, FetchSource, Fetched, Readiness};
 
 use super::response::{self, apply_max_bytes};
-use super::{authorize, locate, repetition};
+use super::{authorize, is_plausible, locate, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
 use crate::handlers::pending_fetch::Wait;
@@ -290,13 +290,10 @@ impl FullFetch {
 /// session would keep a slot after the proof.
 fn session_priority(exchange: &Exchange<'_>, mode: &FetchMode) -> Option<Priority> {
     let Some(follower) = mode.follower else { return Some(Priority::Consumer) };
-    let broker = exchange.cx.image.and_then(|image| image.broker(follower.node));
-    let is_plausible = broker.is_some_and(|it| it.epoch == follower.broker_epoch)
-        && exchange.listener() == exchange.cx.setup.config.inter_broker_listener.0;
     match exchange.sender() {
         Sender::Broker => Some(Priority::Broker),
         Sender::Unverified => None,
-        Sender::Client if is_plausible => Some(Priority::Follower),
+        Sender::Client if is_plausible(exchange, follower) => Some(Priority::Follower),
         Sender::Client => Some(Priority::Consumer),
     }
 }

@@ -18,7 +18,7 @@ use broker_codecs::{
 };
 use broker_replicas::context::Context;
 use broker_replicas::mail::LARGE_STEP_ITEMS;
-use network::{RequestError, descriptor};
+use network::{RequestError, Sender, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame};
 use shard_messages::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
 
@@ -75,6 +75,9 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     if follower.is_some() && !is_replica {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         return response::send(exchange, results, false);
+    }
+    if request.received.is_none() && follower.is_some_and(|it| is_kafka_broker(exchange, it)) {
+        exchange.cx.setup.budgets.kafka_followers.on_fetch(exchange.cx.now.mono);
     }
     let streams = is_replica && exchange.cx.setup.config.simple.corelane_replica_streaming_enable;
     let received = request.received.filter(|_| streams);
@@ -183,6 +186,22 @@ fn follower_of(exchange: &Exchange<'_>, request: &Fetch) -> Option<Follower> {
     // It costs a round trip for each move of the high watermark, which only follower reads justify.
     let awaits_high_watermark = exchange.cx.setup.config.selects_replicas_by_rack;
     (node.0 >= 0).then_some(Follower { node, broker_epoch, awaits_high_watermark })
+}
+
+/// Whether a follower that claims no identity matches the registration of a broker.
+fn is_plausible(exchange: &Exchange<'_>, follower: Follower) -> bool {
+    let broker = exchange.cx.image.and_then(|image| image.broker(follower.node));
+    broker.is_some_and(|it| it.epoch == follower.broker_epoch)
+        && exchange.listener() == exchange.cx.setup.config.inter_broker_listener.0
+}
+
+/// A Fetch below version 15 has no broker epoch, so the registered one is assumed.
+fn is_kafka_broker(exchange: &Exchange<'_>, follower: Follower) -> bool {
+    let broker = exchange.cx.image.and_then(|image| image.broker(follower.node));
+    let assumed = broker.filter(|_| follower.broker_epoch < 0);
+    let broker_epoch = assumed.map_or(follower.broker_epoch, |it| it.epoch);
+    exchange.sender() == Sender::Client
+        && is_plausible(exchange, Follower { broker_epoch, ..follower })
 }
 
 /// Whether the sender may read every topic, as a follower or for a repair.

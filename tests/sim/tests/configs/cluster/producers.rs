@@ -1,8 +1,10 @@
-//! Producer state: its expiry, and gaps after a change of leader.
+//! Producer state: its expiry, and retries after a change of leader.
 
-use base::{Offset, ProducerEpoch, ProducerId};
+use base::{NodeId, Offset, ProducerEpoch, ProducerId};
 use protocol::describe_producers_request::TopicRequest;
-use protocol::{DescribeProducersRequest, ErrorCode};
+use protocol::fetch_request::ReplicaState;
+use protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest, ProduceRequest, Records};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 use sim::scripted::{Cluster, Configs, Entity};
 
@@ -157,5 +159,53 @@ fn a_new_leader_reports_a_gap_only_if_the_producer_does_not_fill_it() {
     for (sequence, expected) in filled.into_iter().chain(unfilled).chain(forgotten) {
         let batch = batch(&cluster, sequence, 0);
         assert_eq!(cluster.produce("t", &batch).error_code, expected, "sequence {sequence}");
+    }
+}
+
+#[test]
+fn a_new_leader_recognises_the_last_batches_of_its_predecessor_after_many_newer_ones() {
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[0, 1], &[]);
+    let in_flight = Vec::from_iter((0..5).map(|sequence| write(&mut cluster, sequence, 0)));
+    cluster.stop(0);
+    cluster.run_ms(100);
+    (5..20).for_each(|sequence| _ = write(&mut cluster, sequence, 0));
+    for (offset, batch) in (0..).zip(&in_flight) {
+        let response = cluster.produce("t", batch);
+        assert_eq!((response.error_code, response.base_offset), (ErrorCode::NONE, offset));
+    }
+    assert_eq!(cluster.list_offset("t", -1), 20);
+}
+
+#[test]
+fn produce_requests_are_pipelined_unless_a_kafka_broker_has_fetched_recently() {
+    // The age of its Fetch and whether that had a broker epoch, and the batches that are appended.
+    let cases = [(55_000, true, 1), (55_000, false, 1), (65_000, true, 3)];
+    let cases = cases.map(|(ms, has_epoch, appended)| (Some((ms, has_epoch)), appended));
+    for (fetch, appended) in cases.into_iter().chain([(None, 3)]) {
+        let mut cluster = Cluster::with_brokers(2, &[("corelane.fast.fencing.enable", "false")]);
+        cluster.create_topic("t", &[0, 1], &[]);
+        if let Some((ms, has_epoch)) = fetch {
+            let registered = cluster.image().broker(NodeId(2)).unwrap().epoch;
+            let replica_epoch = if has_epoch { registered } else { -1 };
+            let replica_state = ReplicaState { replica_id: 2, replica_epoch, ..Default::default() };
+            cluster.call(0, &FetchRequest { replica_state, ..Default::default() });
+            cluster.run_ms(ms);
+        }
+        let size = write(&mut cluster, 0, 0).size();
+        cluster.kill(1);
+        let connection = cluster.connect(0);
+        for sequence in 1..=3 {
+            let records = Some(Records::Bytes(batch(&cluster, sequence, 0).bytes().clone()));
+            let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
+            let topic_data =
+                vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+            let request =
+                ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
+            let _unanswered = cluster.send(connection, 12, &request);
+            cluster.run_ms(100);
+        }
+        assert_eq!(cluster.files(0, "t-0", ".log")[0].1, (1 + appended) * size);
+        cluster.wait_until("all are committed", |it| it.list_offset("t", -1) == 4);
     }
 }
