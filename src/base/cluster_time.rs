@@ -5,7 +5,7 @@ use crate::{Instant, Now};
 /// A wall clock that is this far from the cluster's time has been set since the last comparison.
 const STEP_MS_MIN: u64 = 2_000;
 
-/// A wall clock that nobody can set: one reading, which advances with the monotonic clock.
+/// A wall clock that cannot be set: one reading, which advances with the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AnchoredClock {
     /// Its reading at [`Instant::ZERO`].
@@ -27,7 +27,7 @@ pub enum ExpiryGuard {
 /// The quorum shard's conclusions about the time. The default trusts the node's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTime {
-    /// Stands in for the node's wall clock while that differs from it.
+    /// Replaces the node's wall clock while that differs from it.
     pub clock: Option<AnchoredClock>,
     /// Applies to everything that is deleted because of its age.
     pub expiry: ExpiryGuard,

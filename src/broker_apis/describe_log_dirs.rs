@@ -13,7 +13,8 @@ use network::descriptor;
 use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use protocol::extensions::{COPY_STATUS_TAG, DAMAGE_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
+use protocol::extensions::{COPY_STATUS_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
+use protocol::repair::LogCondition;
 use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
     UnknownTags,
@@ -42,7 +43,7 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeLogDirsRequest = frame.body()?;
-    if request.unknown_tags.0.iter().any(|(tag, _)| *tag == TRAFFIC_TAG) {
+    if request.unknown_tags.get(TRAFFIC_TAG).is_some() {
         traffic::handle(exchange);
         return Ok(());
     }
@@ -133,16 +134,18 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         });
         if requested {
             let status = size.tiering.as_deref().filter(|_| state.has_tags);
-            let damage = (state.has_tags && (size.is_damaged || size.is_checking))
-                .then(|| damage_field(size.is_damaged));
+            let mut unknown_tags = UnknownTags(Vec::from_iter(status.map(copy_status)));
+            if state.has_tags && size.is_damaged {
+                LogCondition::Damaged.write(&mut unknown_tags);
+            } else if state.has_tags && size.is_checking {
+                LogCondition::Checking.write(&mut unknown_tags);
+            }
             topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
                 offset_lag: size.offset_lag,
                 is_future_key: size.is_future,
-                unknown_tags: UnknownTags(
-                    status.map(copy_status).into_iter().chain(damage).collect(),
-                ),
+                unknown_tags,
             });
         }
     }
@@ -170,11 +173,6 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
     }
 }
 
-/// The tagged field of a replica that is damaged, or else has pending checks.
-fn damage_field(is_damaged: bool) -> (u32, Bytes) {
-    (DAMAGE_TAG, Bytes::from(vec![u8::from(is_damaged)]))
-}
-
 /// The tagged field from which the console and `topic describe` learn the cause of a copy lag.
 fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
     let status = CopyStatus {
@@ -186,15 +184,4 @@ fn copy_status(partition: &TieredPartition) -> (u32, Bytes) {
         error: partition.error.as_deref().map(str::to_owned),
     };
     (COPY_STATUS_TAG, status.encode().into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn damage_is_written_as_its_stored_bytes() {
-        assert_eq!(damage_field(false), (10_408, Bytes::from_static(&[0])));
-        assert_eq!(damage_field(true), (10_408, Bytes::from_static(&[1])));
-    }
 }

@@ -169,7 +169,7 @@ impl Fetch {
             forgotten
                 .extend(indexes.map(|&partition| FetchKey { topic: topic.clone(), partition }));
         }
-        let received = request.unknown_tags.0.iter().find(|(tag, _)| *tag == STREAMING_TAG);
+        let received = request.unknown_tags.get(STREAMING_TAG);
         Self {
             replica_id: request.replica_id,
             replica_state: (request.replica_state.replica_id, request.replica_state.replica_epoch),
@@ -183,7 +183,7 @@ impl Fetch {
             forgotten,
             rack_id: rack(&request.rack_id),
             received: received
-                .and_then(|(_, it)| Some(u32::from_be_bytes(it.as_ref().try_into().ok()?))),
+                .and_then(|it| Some(u32::from_be_bytes(it.as_ref().try_into().ok()?))),
         }
     }
 

@@ -7,7 +7,7 @@
 //! So a log that is or may become tiered records its start offset here, before it deletes a segment
 //! that has no copy. If the disk is too full for that, a tiered log empties the file. Any other log
 //! keeps the old one, because Kafka would not restore its epochs. A replicated log records its
-//! start in the same way, to tell its own deletions from missing files.
+//! start in the same way, to distinguish its own deletions from missing files.
 
 use std::ops::Deref;
 use std::path::Path;

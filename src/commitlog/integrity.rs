@@ -1,4 +1,4 @@
-//! What is known or suspected to be wrong with a log's segments (decision 0083).
+//! The known and suspected damage of a log's segments (decision 0083).
 //!
 //! None of it is stored. Damage stays on the disk until it is repaired, so it is found again.
 

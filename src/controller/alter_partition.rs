@@ -1,7 +1,7 @@
 //! AlterPartition: a leader's ISR changes (`ReplicationControlManager`, KIP-497, 841, 903).
 //!
 //! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008). With
-//! [`HANDOVER_TAG`], a leader with a damaged log names its successor (decision 0083).
+//! a [`Successor`], a leader with a damaged log hands over (decision 0083).
 
 use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{
@@ -9,8 +9,9 @@ use metadata::{
 };
 use protocol::alter_partition_request::{BrokerState, PartitionData as PartitionRequest};
 use protocol::alter_partition_response::{PartitionData, TopicData};
+use protocol::repair::Successor;
 use protocol::{
-    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, HANDOVER_TAG, PartitionChangeRecord,
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, PartitionChangeRecord,
     RESIGNATION_TAG,
 };
 
@@ -36,12 +37,12 @@ pub fn alter_partition(
         let topic = image.topic(requested_topic.topic_id);
         let partitions = requested_topic.partitions.iter().map(|requested| {
             let altered = match topic {
-                Some(topic) if let Some(to) = successor(requested) => {
+                Some(topic)
+                    if let Some(Successor(to)) = Successor::read(&requested.unknown_tags) =>
+                {
                     hand_over(image, (requester, to), topic, requested, &mut records)
                 }
-                Some(topic)
-                    if requested.unknown_tags.0.iter().any(|it| it.0 == RESIGNATION_TAG) =>
-                {
+                Some(topic) if requested.unknown_tags.get(RESIGNATION_TAG).is_some() => {
                     resign(params, image, requester, topic, requested, &mut records)
                 }
                 Some(topic) => alter(params, image, requester, topic, requested, &mut records),
@@ -146,11 +147,6 @@ fn resign(
     Ok(describe(index, &altered))
 }
 
-fn successor(request: &PartitionRequest) -> Option<NodeId> {
-    let (_, field) = request.unknown_tags.0.iter().find(|it| it.0 == HANDOVER_TAG)?;
-    Some(NodeId(i32::from_be_bytes(*field.first_chunk()?)))
-}
-
 /// Elects another in-sync replica without changing the ISR.
 fn hand_over(
     image: &Image,
@@ -238,17 +234,4 @@ fn validate(
         broker.is_some_and(|it| it.is_active() && (*epoch == -1 || *epoch == it.epoch))
     };
     if new_isr.iter().all(is_eligible) { Ok(()) } else { Err(ErrorCode::INELIGIBLE_REPLICA) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_successor_is_read_from_its_stored_bytes() {
-        let mut request = PartitionRequest::default();
-        assert_eq!(successor(&request), None);
-        request.unknown_tags.0.push((10_007, bytes::Bytes::from_static(&[0, 0, 1, 2])));
-        assert_eq!(successor(&request), Some(NodeId(0x0102)));
-    }
 }

@@ -26,7 +26,7 @@ impl BrokerIdentity {
 
     fn claimed_by(frame: &RequestFrame) -> Option<Self> {
         let request: ApiVersionsRequest = frame.body().ok()?;
-        let (_, value) = request.unknown_tags.0.iter().find(|it| it.0 == IDENTITY_TAG)?;
+        let value = request.unknown_tags.get(IDENTITY_TAG)?;
         let (node, incarnation) = value.split_first_chunk()?;
         let incarnation = Some(Uuid(incarnation.try_into().ok()?)).filter(|id| !id.is_zero())?;
         Some(Self { node: NodeId(i32::from_be_bytes(*node)), incarnation })

@@ -29,7 +29,7 @@ impl PeerVersions {
 
     /// Takes a whole ApiVersions response.
     pub(crate) fn of(response: &ApiVersionsResponse) -> Self {
-        let offers_streaming = response.unknown_tags.0.iter().any(|it| it.0 == STREAMING_TAG);
+        let offers_streaming = response.unknown_tags.get(STREAMING_TAG).is_some();
         Self { offers_streaming, ..Self::new(&response.api_keys) }
     }
 

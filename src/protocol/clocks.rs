@@ -2,9 +2,10 @@
 //!
 //! Kafka and earlier releases ignore them, and send none. Times are milliseconds since 1970.
 
-use base::wire::{Reader, UnknownTags, Writer};
+use base::wire::{UnknownTags, Writer};
 
 use crate::extensions::{CLOCK_SKEWS_TAG, CLOCK_TAG};
+use crate::tagged_field::{add, find};
 
 /// The field of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +87,7 @@ impl ClockVerdict {
 impl ClockSkew {
     /// The complete entries of the field.
     pub fn read_all(tags: &UnknownTags) -> Vec<Self> {
-        let Some(mut reader) = field(tags, CLOCK_SKEWS_TAG) else { return Vec::new() };
+        let Some(mut reader) = find(tags, CLOCK_SKEWS_TAG, 0) else { return Vec::new() };
         let next = || Some(Self { node: reader.i32().ok()?, ahead_ms: reader.i64().ok()? });
         std::iter::from_fn(next).collect()
     }
@@ -101,12 +102,12 @@ impl ClockSkew {
             writer.i32(skew.node);
             writer.i64(skew.ahead_ms);
         }
-        add_field(tags, CLOCK_SKEWS_TAG, writer);
+        add(tags, CLOCK_SKEWS_TAG, writer);
     }
 }
 
 fn read_time(tags: &UnknownTags) -> Option<(i8, i64)> {
-    let mut reader = field(tags, CLOCK_TAG)?;
+    let mut reader = find(tags, CLOCK_TAG, 0)?;
     Some((reader.i8().ok()?, reader.i64().ok()?))
 }
 
@@ -114,15 +115,7 @@ fn write_time(tags: &mut UnknownTags, code: i8, wall_ms: i64) {
     let mut writer = Writer::with_capacity(9);
     writer.i8(code);
     writer.i64(wall_ms);
-    add_field(tags, CLOCK_TAG, writer);
-}
-
-fn field(tags: &UnknownTags, tag: u32) -> Option<Reader> {
-    tags.0.iter().find(|it| it.0 == tag).map(|it| Reader::new(it.1.clone()))
-}
-
-fn add_field(tags: &mut UnknownTags, tag: u32, writer: Writer) {
-    tags.0.push((tag, writer.into_bytes().expect("numbers always encode")));
+    add(tags, CLOCK_TAG, writer);
 }
 
 #[cfg(test)]

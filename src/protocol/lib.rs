@@ -18,6 +18,7 @@ mod families;
 mod frame;
 mod messages;
 mod metadata;
+pub mod repair;
 pub mod replica_logs;
 pub mod safe_stop;
 mod tagged_field;
@@ -33,7 +34,7 @@ pub use base::wire::{
     static_str,
 };
 pub use error_code::ErrorCode;
-pub use extensions::{HANDOVER_TAG, RESIGNATION_TAG, STREAMING_TAG, VERIFY_TAG};
+pub use extensions::{RESIGNATION_TAG, STREAMING_TAG};
 pub use families::{
     GroupRecord, MetadataRecord, RemoteStorageRecord, ShareRecord, TransactionRecord,
 };

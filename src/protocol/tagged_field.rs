@@ -4,7 +4,7 @@ use base::wire::{Reader, UnknownTags, Writer};
 
 /// A reader of the field, which accepts `elements_max` array elements in total.
 pub(crate) fn find(tags: &UnknownTags, tag: u32, elements_max: usize) -> Option<Reader> {
-    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == tag)?.1.clone());
+    let mut reader = Reader::new(tags.get(tag)?.clone());
     reader.limit_elements(elements_max);
     Some(reader)
 }

@@ -444,7 +444,7 @@ summable! {
         compactions,
         /// Bytes of deleted files that are being freed.
         pending_removal_bytes,
-        /// Files that stand for truncated committed records.
+        /// Files of truncated committed records.
         set_aside_files,
         /// Their size.
         set_aside_bytes,

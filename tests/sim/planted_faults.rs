@@ -65,7 +65,7 @@ pub enum PlantedFault {
     TooManyMoves,
     /// A node may stop without a recorded permission, as after a plain check.
     StopReservesNoTurn,
-    /// A replica is elected while the only complete one is absent, and nobody has asked for it.
+    /// A replica is elected while the only complete one is absent, without a request for that.
     ElectsWithoutEvidence,
 }
 

@@ -79,11 +79,11 @@ pub(crate) fn replicas(directories: &[DescribeLogDirsResult]) -> SortedMap<Parti
         for topic in &directory.topics {
             let name = Arc::<str>::from(&*topic.name);
             for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let status = it.unknown_tags.0.iter().find(|(tag, _)| *tag == COPY_STATUS_TAG);
+                let status = it.unknown_tags.get(COPY_STATUS_TAG);
                 let replica = Replica {
                     size_bytes: it.partition_size.max(0).unsigned_abs(),
                     usable_bytes: directory.usable_bytes.try_into().ok(),
-                    status: status.and_then(|(_, field)| CopyStatus::decode(field)),
+                    status: status.and_then(|field| CopyStatus::decode(field)),
                 };
                 replicas.insert((Arc::clone(&name), it.partition_index), replica);
             }

@@ -9,7 +9,8 @@ use cluster_state::LogDir;
 use protocol::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use protocol::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
-use protocol::extensions::{DAMAGE_TAG, FULL_DIRECTORY_TAG};
+use protocol::extensions::FULL_DIRECTORY_TAG;
+use protocol::repair::LogCondition;
 use protocol::{
     ApiVersionsResponse, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode, MetadataRequest,
 };
@@ -75,7 +76,7 @@ pub fn log_dirs(
 /// Whether a directory takes no records for lack of space. Kafka has no such state, and takes the
 /// directory offline at its next write.
 pub fn is_full(directory: &DescribeLogDirsResult) -> bool {
-    directory.unknown_tags.0.iter().any(|(tag, _)| *tag == FULL_DIRECTORY_TAG)
+    directory.unknown_tags.get(FULL_DIRECTORY_TAG).is_some()
         || (directory.usable_bytes == 0 && directory.total_bytes > 0)
 }
 
@@ -86,9 +87,8 @@ pub fn log_dir(directory: &DescribeLogDirsResult) -> LogDir {
         topics.flat_map(|topic| topic.partitions.iter().map(|log| (&topic.name, log)))
     };
     let is_full = is_full(directory);
-    let damaged = logs().filter(|(_, log)| {
-        log.unknown_tags.0.iter().any(|(tag, it)| *tag == DAMAGE_TAG && it.starts_with(&[1]))
-    });
+    let damaged = logs()
+        .filter(|(_, log)| LogCondition::read(&log.unknown_tags) == Some(LogCondition::Damaged));
     let blocked = logs().filter(|(_, log)| is_full && !log.is_future_key);
     LogDir {
         path: directory.log_dir.to_string(),

@@ -20,6 +20,6 @@ pub(crate) fn traffic(client: &mut Client) -> Result<Option<Traffic>> {
     let response =
         client.call(&DescribeLogDirsRequest { topics: Some(Vec::new()), unknown_tags })?;
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
-    let field = response.unknown_tags.0.iter().find(|(tag, _)| *tag == TRAFFIC_TAG);
-    Ok(field.and_then(|(_, field)| Traffic::decode(field, now_ms)))
+    let field = response.unknown_tags.get(TRAFFIC_TAG);
+    Ok(field.and_then(|field| Traffic::decode(field, now_ms)))
 }

@@ -83,5 +83,12 @@ impl Records {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UnknownTags(pub Vec<(u32, Bytes)>);
 
+impl UnknownTags {
+    /// The value of the first field with this tag.
+    pub fn get(&self, tag: u32) -> Option<&Bytes> {
+        self.0.iter().find(|it| it.0 == tag).map(|it| &it.1)
+    }
+}
+
 #[cfg(test)]
 mod tests;

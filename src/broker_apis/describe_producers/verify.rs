@@ -1,21 +1,18 @@
 //! Checks of logs, which a tagged field requests instead of their producers (decision 0083).
 
 use acl::Operation::{Alter, ClusterAction};
-use base::{Offset, PartitionIndex};
+use base::PartitionIndex;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
-use bytes::Bytes;
 use protocol::describe_producers_request::TopicRequest;
 use protocol::describe_producers_response::TopicResponse;
-use protocol::{
-    DescribeProducersRequest, DescribeProducersResponse, ErrorCode, UnknownTags, VERIFY_TAG,
-};
+use protocol::repair::LogCheck;
+use protocol::{DescribeProducersRequest, DescribeProducersResponse, ErrorCode};
 use shard_messages::VerifyLog;
 
 /// The check that a topic asks for, if any.
 pub(super) fn requested(topic: &TopicRequest) -> Option<VerifyLog> {
-    let (_, field) = topic.unknown_tags.0.iter().find(|(tag, _)| *tag == VERIFY_TAG)?;
-    Some(VerifyLog { offset: field.first_chunk().map(|it| Offset(i64::from_be_bytes(*it))) })
+    LogCheck::read(&topic.unknown_tags).map(|LogCheck(offset)| VerifyLog { offset })
 }
 
 pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequest) {
@@ -42,25 +39,9 @@ pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequ
                 |index, result| super::row(index, result.map(|()| Vec::new())),
                 |(name, _), partitions| TopicResponse { name, partitions, ..Default::default() },
             );
-            let unknown_tags = UnknownTags(vec![(VERIFY_TAG, Bytes::new())]);
+            let unknown_tags = LogCheck(None).tags();
             let response = DescribeProducersResponse { topics, unknown_tags, ..Default::default() };
             exchange.respond::<DescribeProducersRequest>(&response);
         },
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_check_is_read_from_its_stored_bytes() {
-        let offset = |bytes: &'static [u8]| {
-            let unknown_tags = UnknownTags(vec![(10_008, Bytes::from_static(bytes))]);
-            requested(&TopicRequest { unknown_tags, ..Default::default() }).unwrap().offset
-        };
-        assert_eq!(offset(&[0, 0, 0, 0, 0, 0, 1, 2]), Some(Offset(0x0102)));
-        assert_eq!(offset(&[]), None);
-        assert!(requested(&TopicRequest::default()).is_none());
-    }
 }

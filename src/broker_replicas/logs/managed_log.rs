@@ -66,7 +66,7 @@ pub struct ManagedLog {
     /// Committed records up to here were durable in this log, and were gone when it opened.
     lost_end: Option<Offset>,
     unconfirmed_end: Offset,
-    /// What the shard's checks, repairs and metrics were last told.
+    /// The condition that was last reported to the shard's checks, repairs and metrics.
     reported: Condition,
     is_held_back: bool,
 }
@@ -274,7 +274,7 @@ impl ManagedLog {
         self.integrity
     }
 
-    /// Lets the recovery that has just begun keep what it cuts from a damaged log.
+    /// Lets the recovery that has just begun keep the batches that it truncates from a damaged log.
     pub(super) fn set_corrupt_aside(&mut self, files: &SetAsideFiles) {
         if let Some(StoredLog::Existing(_, high_watermark)) = self.stored {
             self.log.set_corrupt_aside(files.clone(), high_watermark);
@@ -351,7 +351,7 @@ impl ManagedLog {
         };
         let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
         let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
-        // The next start must still know what is lost.
+        // The next start must still know which offsets are lost.
         let high_watermark = high_watermark.max(self.lost_end.unwrap_or_default());
         Some(LogPosition {
             registration: self.registration.clone(),
@@ -481,7 +481,7 @@ impl ManagedLog {
             })
     }
 
-    /// The end of what is written and, under `flush.messages=1` or for a transaction, synced.
+    /// The end of the records that are written and, under `flush.messages=1` or for a transaction, synced.
     #[inline]
     pub(crate) fn stored_end(&self) -> Offset {
         match self.counts_only_synced() {

@@ -10,6 +10,7 @@ use protocol::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
+use super::is_unfenced;
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
 use crate::logs::ManagedLog;
@@ -32,7 +33,7 @@ pub(super) struct Inquiry {
     response: Option<PartitionData>,
     /// None of the others has a record below this offset.
     absent_until: Offset,
-    /// The fullest copy with a gap. A replica cannot tell every loss from compaction, so the other
+    /// The fullest copy with a gap. A loss can look like compaction to its replica, so the other
     /// in-sync replicas are asked too.
     best: Option<(NodeId, CopiedBatches)>,
     /// Whether a replica's compacted log has no batch in the whole range.
@@ -111,7 +112,6 @@ impl Inquiry {
         state: &metadata::Partition,
     ) -> Option<Outcome> {
         while let Some(&replica) = self.replicas.last() {
-            let is_alive = cx.image.and_then(|it| it.broker(replica)).is_some_and(|it| !it.fenced);
             let are_in_sync = state.isr.contains(&replica) && state.isr.contains(&cx.setup.node);
             let copy = match self.response.take() {
                 Some(data) => {
@@ -121,7 +121,7 @@ impl Inquiry {
                 }
                 None if self.request.is_some() => return None,
                 None if self.best.is_some() && !state.isr.contains(&replica) => break,
-                None if is_alive => Err(self.question),
+                None if is_unfenced(cx, replica) => Err(self.question),
                 None => Ok(ReplicaCopy::Unknown),
             };
             let until = match copy {

@@ -9,11 +9,12 @@ mod inquiry;
 mod repairer;
 mod succession;
 
-use base::{Duration, Instant, LogRateLimiter, Random, Token};
+use base::{Duration, Instant, LogRateLimiter, NodeId, Random, Token};
 use bytes::Bytes;
 use io_api::IoResult;
+use protocol::DescribeProducersRequest;
 use protocol::describe_producers_request::TopicRequest;
-use protocol::{DescribeProducersRequest, UnknownTags, VERIFY_TAG};
+use protocol::repair::LogCheck;
 use shard_messages::PartitionKey;
 
 use crate::context::Context;
@@ -76,11 +77,10 @@ impl Repairs {
             && client.has_idle_connection(Channel::Repair, state.leader)
             && self.reports.allow(cx.now.mono, key).is_some()
         {
-            let offset = Bytes::copy_from_slice(&log.end_offset().0.to_be_bytes());
             let topic = TopicRequest {
                 name: (&*log.partition().topic).into(),
                 partition_indexes: vec![key.partition.0],
-                unknown_tags: UnknownTags(vec![(VERIFY_TAG, offset)]),
+                unknown_tags: LogCheck(Some(log.end_offset())).tags(),
             };
             let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
             client.send(cx, Channel::Repair, state.leader, request, REPORT_INTERVAL);
@@ -123,6 +123,10 @@ impl Repairs {
 
 fn backoff(failures: u32) -> Duration {
     (BACKOFF_MIN * (1 << failures.min(8))).min(BACKOFF_MAX)
+}
+
+fn is_unfenced(cx: &Context<'_>, broker: NodeId) -> bool {
+    cx.image.and_then(|it| it.broker(broker)).is_some_and(|it| !it.fenced)
 }
 
 fn find<'a>(

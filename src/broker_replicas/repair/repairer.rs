@@ -7,7 +7,7 @@ use commitlog::CopiedBatches;
 use shard_messages::PartitionKey;
 
 use super::inquiry::{Inquiry, Outcome};
-use super::{backoff, find};
+use super::{backoff, find, is_unfenced};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
 use crate::logs::LogManager;
@@ -56,7 +56,7 @@ enum Stage {
     /// The log copies its own batches, or installs the new segment.
     Writing,
     Fetching(Inquiry),
-    /// Nobody has supplied the next batches. They are asked again at this time.
+    /// No replica has supplied the next batches. They are requested again at this time.
     Stalled(Instant),
 }
 
@@ -261,8 +261,7 @@ impl Step<'_, '_> {
         if !log.is_repairing() && log.damaged_range(failures as usize).as_ref() != Some(damage) {
             return (now, 0);
         }
-        let is_alive = |id| self.cx.image.and_then(|it| it.broker(id)).is_some_and(|it| !it.fenced);
-        let absent = self.state.replicas.iter().find(|id| !is_alive(**id));
+        let absent = self.state.replicas.iter().find(|id| !is_unfenced(self.cx, **id));
         if failures >= FAILURES_MAX && failures.is_power_of_two() {
             let (partition, from, to) = (log.partition(), damage.start, damage.end);
             let cause = match absent {

@@ -4,9 +4,9 @@
 use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex, SortedMap};
 use bytes::Bytes;
 use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use protocol::repair::Successor;
 use protocol::{
-    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, HANDOVER_TAG, RESIGNATION_TAG,
-    UnknownTags,
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG, UnknownTags,
 };
 use replication_rules::{IsrChange, IsrChangeError};
 use shard_messages::{PartitionKey, QuorumRequest};
@@ -62,8 +62,11 @@ impl AlterPartitionManager {
         key: PartitionKey,
         (unchanged, successor): (IsrChange, NodeId),
     ) {
-        let field = (HANDOVER_TAG, Bytes::copy_from_slice(&successor.0.to_be_bytes()));
-        self.send_tagged(cx, SortedMap::from_iter([(key, unchanged)]), &UnknownTags(vec![field]));
+        self.send_tagged(
+            cx,
+            SortedMap::from_iter([(key, unchanged)]),
+            &Successor(successor).tags(),
+        );
         self.is_resigning = true;
     }
 

@@ -83,7 +83,7 @@ enum Source {
     /// replicas differ. Only the exact next offset proves that.
     LocalIfAligned,
     Replica,
-    /// The output is as large as a segment, or nobody has the next batch. Another round follows.
+    /// The output has a segment's size, or no replica has the next batch. Another round follows.
     NextRound,
 }
 

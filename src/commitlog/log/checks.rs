@@ -119,7 +119,7 @@ impl Log {
             integrity.suspects.remove(&base);
             integrity.requested.remove(&base);
         } else if check.fault.is_some() {
-            // The index may be what is wrong.
+            // The fault may be in the index.
             integrity.suspects.insert(base);
             return;
         }
@@ -129,7 +129,7 @@ impl Log {
                 return self.add_missing(check.reached);
             }
             None => {
-                // The fault was in a read or in the page cache, or an operator has mended the file.
+                // The fault was in a read or in the page cache, or the file has been restored.
                 let is_cleared = |it: &Damage| it.kind == DamageKind::Corrupt && it.has_failed;
                 return integrity.damaged.retain(|at, it| *at != base || !is_cleared(it));
             }
@@ -147,7 +147,7 @@ impl Log {
         self.add_damage(base, kind, base, "a file is missing");
     }
 
-    /// Stands in for the records from `base` up to the next segment.
+    /// Adds a placeholder for the records from `base` up to the next segment.
     fn add_missing(&mut self, base: Offset) {
         self.segments.insert_placeholder(base);
         self.searcher.clear_cache();

@@ -150,7 +150,7 @@ impl Log {
         self.advance_cleaner(now, out, events);
     }
 
-    /// Nobody supplies [`Log::wanted_range`]. Returns whether the batches before it are installed.
+    /// No replica has [`Log::wanted_range`]. Returns whether the batches before it are installed.
     pub fn end_repair_early(
         &mut self,
         now: Now,

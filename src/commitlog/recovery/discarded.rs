@@ -13,7 +13,7 @@ impl Recovery {
         self.set_aside = Some((files, high_watermark));
     }
 
-    /// Starts to keep what is removed next: the newest segment, or else the end of the walked one.
+    /// Starts to keep the next batches to remove: the newest segment, or the end of the walked one.
     pub(super) fn start_transfer(
         &mut self,
         now: Now,

@@ -146,7 +146,7 @@ impl Page {
 }
 
 fn field(tags: &UnknownTags) -> Option<Reader> {
-    let mut reader = Reader::new(tags.0.iter().find(|it| it.0 == BALANCING_TAG)?.1.clone());
+    let mut reader = Reader::new(tags.get(BALANCING_TAG)?.clone());
     reader.limit_elements(2 * LOGS_PER_PAGE);
     Some(reader)
 }

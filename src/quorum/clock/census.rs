@@ -116,7 +116,7 @@ impl Census {
         let confirmed = || Vec::from_iter(samples.iter().copied().filter(|it| it.is_confirmed));
         let plausible = samples.iter().find(|it| it.clock.read_ms(now) >= PLAUSIBLE_MS_MIN);
         let earliest = plausible.unwrap_or(&samples[0]).clock;
-        // Clocks that were never set can agree with each other, but outvote nobody.
+        // Clocks that were never set can agree with each other, but form no majority.
         let counts = |it: &AnchoredClock| *it >= earliest;
         let agreed =
             majority(&samples).filter(counts).or_else(|| majority(&confirmed()).filter(counts));

@@ -75,7 +75,7 @@ fn move_leader(cluster: &mut Cluster, replicas: [i32; 2]) {
 /// A request's frame, and the connection that awaits its response.
 type Held = (Vec<u8>, TcpStream);
 
-/// Stands in for the broker at `port`, and returns its address. Requests that contain `held-` go
+/// Starts a proxy for `port`, and returns the proxy's address. Requests that contain `held-` go
 /// to `held` instead, for as long as that has a receiver.
 fn start_proxy(port: u16, held: Sender<Held>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

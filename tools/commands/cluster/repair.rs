@@ -5,9 +5,9 @@ use clap::Args;
 use client::error::{check, omitted};
 use client::session::by_topic;
 use client::{Client, Error, ErrorKind, Result};
+use protocol::DescribeProducersRequest;
 use protocol::describe_producers_request::TopicRequest;
-use protocol::extensions::DAMAGE_TAG;
-use protocol::{DescribeProducersRequest, UnknownTags, VERIFY_TAG};
+use protocol::repair::{LogCheck, LogCondition};
 
 use super::Scope;
 use crate::error::fatal;
@@ -76,11 +76,11 @@ fn start(client: &mut Client, partitions: &[Partition]) -> Result<States> {
     let topics = by_topic(partitions).map(|(name, partition_indexes)| TopicRequest {
         name,
         partition_indexes,
-        unknown_tags: UnknownTags(vec![(VERIFY_TAG, Default::default())]),
+        unknown_tags: LogCheck(None).tags(),
     });
     let request = DescribeProducersRequest { topics: topics.collect(), ..Default::default() };
     let response = client.call(&request)?;
-    if response.unknown_tags.0.iter().all(|(tag, _)| *tag != VERIFY_TAG) {
+    if LogCheck::read(&response.unknown_tags).is_none() {
         return Err(Error::new(
             ErrorKind::UnsupportedApi,
             "the broker needs Corelane 0.4 or later",
@@ -101,9 +101,10 @@ fn states(client: &mut Client, partitions: &[Partition]) -> Result<States> {
     for topic in cluster_query::log_dirs(client, Some(partitions))?.iter().flat_map(|it| &it.topics)
     {
         for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-            let field = it.unknown_tags.0.iter().find(|(tag, _)| *tag == DAMAGE_TAG);
-            let state =
-                field.map(|(_, it)| if it.starts_with(&[1]) { "damaged" } else { "checking" });
+            let state = LogCondition::read(&it.unknown_tags).map(|condition| match condition {
+                LogCondition::Checking => "checking",
+                LogCondition::Damaged => "damaged",
+            });
             states.insert((topic.name.clone(), it.partition_index), Ok(state));
         }
     }

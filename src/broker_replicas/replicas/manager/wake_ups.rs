@@ -1,4 +1,4 @@
-//! Tells waiting readers that a log has changed, and checks that no change goes untold.
+//! Wakes the readers of a log that has changed, and checks that no wake-up is missing.
 
 use base::{Duration, Instant, Token};
 

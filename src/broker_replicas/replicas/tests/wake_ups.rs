@@ -6,7 +6,7 @@ use shard_messages::{DeleteRecords, DiskSpace};
 use super::*;
 use crate::replicas::testing::TieredShard;
 
-/// Share partitions learn of every change, so they stand for all readers.
+/// Share partitions learn of every change, so they represent all readers.
 fn watch(replicas: &mut ReplicaManager) {
     let token = replicas.logs().find(key(0)).unwrap();
     replicas.share_logs().follow(token);

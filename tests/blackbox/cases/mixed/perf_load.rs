@@ -30,7 +30,7 @@ impl PerfLoad {
             Vec::from_iter(values.iter().map(|it| it.parse::<usize>().expect("a number")))
         };
         let latest = (0..PARTITIONS).flat_map(read).max().expect("a record");
-        // Only a producer that is still running can tell a delayed record from a lost one.
+        // A delayed record differs from a lost one only while the producer is still running.
         await_that("the perf test continues on every partition", || {
             assert!(!self.0.has_exited(), "the perf test ended before the roll");
             (0..PARTITIONS).all(|partition| read(partition).last() > Some(&latest))

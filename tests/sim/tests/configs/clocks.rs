@@ -110,7 +110,7 @@ impl Site {
         assert_eq!(self.cluster.list_offset("tiered", -5), 0, "a segment is in the store");
     }
 
-    /// What is left after the next checks and a compaction.
+    /// The kinds of state that remain after the next checks and a compaction.
     fn remaining(&mut self) -> Vec<&'static str> {
         self.write("compacted", "other", Some(b"value"));
         let cluster = &mut self.cluster;
