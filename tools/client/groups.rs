@@ -1,25 +1,18 @@
 //! A group's committed offsets, and the messages that its classic protocol embeds.
 
 use bytes::Bytes;
-use protocol::{FindCoordinatorRequest, Message, Reader};
+use protocol::{ApiKey, FindCoordinatorRequest, Message, Reader};
 
 use crate::connection::Client;
 use crate::error::{Result, fatal, single, succeeded};
-use crate::requests;
+use crate::requests::{self, version_max};
 use crate::transport::join_address;
-
-/// Later versions take a list of keys.
-const FIND_COORDINATOR_VERSION_MAX: i16 = 3;
-/// Later versions identify topics by id.
-const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
-/// Later versions take a list of groups.
-const OFFSET_FETCH_VERSION_MAX: i16 = 7;
 
 impl Client {
     /// The id and the `HOST:PORT` of a group's coordinator.
     pub fn find_coordinator(&mut self, group: &str) -> Result<(i32, String)> {
         let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-        let response = self.call_up_to(FIND_COORDINATOR_VERSION_MAX, &request)?;
+        let response = self.call_up_to(version_max(ApiKey::FindCoordinator), &request)?;
         succeeded("FindCoordinator", response.error_code)?;
         Ok((response.node_id, join_address(&response.host, response.port)))
     }
@@ -34,7 +27,7 @@ impl Client {
     ) -> Result<()> {
         const API: &str = "OffsetCommit";
         let request = requests::offset_commit(group, topic, partition, offset);
-        let response = self.call_up_to(OFFSET_COMMIT_VERSION_MAX, &request)?;
+        let response = self.call_up_to(version_max(ApiKey::OffsetCommit), &request)?;
         succeeded(API, single(single(response.topics)?.partitions)?.error_code)
     }
 
@@ -47,7 +40,7 @@ impl Client {
     ) -> Result<Option<i64>> {
         const API: &str = "OffsetFetch";
         let request = requests::offset_fetch(group, topic, partition);
-        let response = self.call_up_to(OFFSET_FETCH_VERSION_MAX, &request)?;
+        let response = self.call_up_to(version_max(ApiKey::OffsetFetch), &request)?;
         succeeded(API, response.error_code)?;
         let result = single(single(response.topics)?.partitions)?;
         succeeded(API, result.error_code)?;

@@ -4,11 +4,12 @@
 //! method for each common operation. [`Session`] routes requests to leaders, coordinators and the
 //! controller, and retries while those move. [`requests`] builds common requests for callers that
 //! choose the version or pipeline them. [`ConnectionOptions`] select a cluster on the command line.
-//! [`Software`] tells Corelane from the releases of Kafka.
+//! [`Software`] distinguishes Corelane from the releases of Kafka. [`GroupMember`], [`BatchWindow`] and
+//! [`AbortFilter`] have the rules that the commands and the load generator share.
 //!
 //! Depends on `protocol` and `records` for messages, and on `tls`, `sasl` and `login` for secured
-//! listeners. It omits batching, group membership, idempotence, transactions and SASL
-//! re-authentication.
+//! listeners. It omits batching, assignors, the loops of producers and consumers, transactions and
+//! SASL re-authentication.
 #![allow(clippy::disallowed_methods, reason = "a blocking client reads clocks and waits")]
 
 mod aborted;
@@ -18,6 +19,8 @@ mod connection;
 pub mod error;
 pub mod frame;
 mod groups;
+mod idempotence;
+mod member;
 mod partitioner;
 mod partitions;
 mod profiles;
@@ -37,6 +40,8 @@ pub use command_line::{ConnectionOptions, Target, parse_address, parse_addresses
 pub use connection::{Client, InFlight};
 pub use error::{Error, ErrorKind, Result, succeeded};
 pub use groups::{decode_embedded, encode_embedded};
+pub use idempotence::BatchWindow;
+pub use member::GroupMember;
 pub use partitioner::partition_for_key;
 pub use partitions::{Fetched, Record};
 pub use profiles::Profiles;

@@ -1,16 +1,14 @@
 //! Records and offsets of the partitions that one broker leads.
 
 use bytes::{Buf, Bytes};
-use protocol::{ErrorCode, Records};
+use protocol::{ApiKey, ErrorCode, Records};
 use records::{Batch, BatchError, RecordHeader};
 
 use crate::admin::Topic;
 use crate::connection::Client;
 use crate::error::{Error, Result, single, succeeded};
-use crate::requests::{self, LATEST};
+use crate::requests::{self, LATEST, version_max};
 
-/// The last version of Produce and of Fetch that identifies topics by name.
-const NAMED_TOPICS_VERSION_MAX: i16 = 12;
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 /// The largest accepted record after decompression.
 const RECORD_BYTES_MAX: usize = 64 << 20;
@@ -82,7 +80,7 @@ impl Client {
     pub fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> Result<i64> {
         const API: &str = "Produce";
         let request = requests::produce(topic, partition, -1, batch);
-        let response = self.call_up_to(NAMED_TOPICS_VERSION_MAX, &request)?;
+        let response = self.call_up_to(version_max(ApiKey::Produce), &request)?;
         let result = single(single(response.responses)?.partition_responses)?;
         match result.error_code {
             ErrorCode::NONE => Ok(result.base_offset),
@@ -94,7 +92,7 @@ impl Client {
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> Result<Fetched> {
         const API: &str = "Fetch";
         let request = requests::fetch(topic, partition, offset, FETCH_BYTES_MAX);
-        let response = self.call_up_to(NAMED_TOPICS_VERSION_MAX, &request)?;
+        let response = self.call_up_to(version_max(ApiKey::Fetch), &request)?;
         succeeded(API, response.error_code)?;
         let result = single(single(response.responses)?.partitions)?;
         succeeded(API, result.error_code)?;

@@ -13,7 +13,7 @@ use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommit
 use protocol::offset_fetch_request::OffsetFetchRequestTopic;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
-    CreateTopicsRequest, DescribeConfigsRequest, DescribeQuorumRequest, FetchRequest,
+    ApiKey, CreateTopicsRequest, DescribeConfigsRequest, DescribeQuorumRequest, FetchRequest,
     IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
     OffsetFetchRequest, ProduceRequest, Records, Str, describe_quorum_request, static_str,
 };
@@ -53,6 +53,19 @@ impl ConfigResource<'_> {
             Self::Group(name) => (32, name.into()),
             Self::ClientMetrics(name) => (16, name.into()),
         }
+    }
+}
+
+/// The last version that names topics, or takes a single key. One form then suits all brokers.
+pub fn version_max(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::Produce | ApiKey::Fetch => 12,
+        ApiKey::OffsetCommit => 9,
+        ApiKey::OffsetFetch => 7,
+        ApiKey::DeleteTopics => 5,
+        ApiKey::FindCoordinator => 3,
+        ApiKey::LeaveGroup => 2,
+        _ => i16::MAX,
     }
 }
 

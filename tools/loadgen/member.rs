@@ -9,18 +9,15 @@ use std::time::Duration;
 
 use base::{CompactSort, Uuid};
 use bytes::Bytes;
-use client::Error;
+use client::requests::version_max;
+use client::{Error, GroupMember};
 use protocol::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::consumer_protocol_assignment::TopicPartition;
-use protocol::join_group_request::JoinGroupRequestProtocol;
-use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::offset_fetch_request::OffsetFetchRequestTopic;
-use protocol::sync_group_request::SyncGroupRequestAssignment;
 use protocol::{
     ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, DeleteGroupsRequest, ErrorCode,
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
-    OffsetFetchRequest, OffsetFetchResponse, Str, SyncGroupRequest, static_str,
+    ConsumerProtocolAssignment, DeleteGroupsRequest, ErrorCode, HeartbeatRequest, JoinGroupRequest,
+    JoinGroupResponse, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, Str,
+    SyncGroupRequest, static_str,
 };
 
 use crate::consumer::Consumer;
@@ -28,26 +25,21 @@ use crate::link::{Link, Pending, RETRY_BACKOFF};
 use crate::topics::Topics;
 use crate::workload::{GroupProtocol, Workload};
 
-const PROTOCOL_TYPE: &str = "consumer";
 const CLASSIC_ASSIGNOR: &str = "roundrobin";
 const SERVER_ASSIGNOR: &str = "uniform";
-/// The defaults of Kafka's consumer. The session timeout also limits a rebalance.
-const SESSION_TIMEOUT_MS: i32 = 45_000;
+/// As long as the session timeout.
+const REBALANCE_TIMEOUT_MS: i32 = 45_000;
+/// The default of Kafka's consumer.
 const CLASSIC_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Before the load begins, so that the group forms quickly.
 const FORMING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
-/// Later versions identify topics by id, or take a list of groups or members.
-const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
-const OFFSET_FETCH_VERSION_MAX: i16 = 7;
-const LEAVE_VERSION_MAX: i16 = 2;
 const LEAVE_EPOCH: i32 = -1;
 
 pub(crate) struct Member<'a> {
     workload: &'a Workload,
     topics: &'a Topics,
     scope: Range<i32>,
-    pub(crate) group: Str,
-    member_id: Str,
+    pub(crate) identity: GroupMember,
     /// The generation or the member epoch; 0 while it has none.
     epoch: i32,
     stage: Stage,
@@ -64,7 +56,7 @@ pub(crate) struct Member<'a> {
 enum Stage {
     Joining,
     /// The leader has the assignments of all members.
-    Syncing(Vec<SyncGroupRequestAssignment>),
+    Syncing(Vec<(Str, ConsumerProtocolAssignment)>),
     /// Reads the committed offsets of a new assignment.
     Resuming(Vec<i32>),
     Stable,
@@ -83,16 +75,17 @@ impl<'a> Member<'a> {
         group: Str,
         index: u32,
     ) -> Self {
-        let member_id = match workload.group_protocol {
-            GroupProtocol::Classic => Str::new(),
-            GroupProtocol::Consumer => format!("member-{index}").into(),
+        let identity = match workload.group_protocol {
+            GroupProtocol::Classic => GroupMember::new(group),
+            GroupProtocol::Consumer => {
+                GroupMember::with_id(group, format!("member-{index}").into())
+            }
         };
         Self {
             workload,
             topics,
             scope,
-            group,
-            member_id,
+            identity,
             epoch: 0,
             stage: Stage::Joining,
             committing: Vec::new(),
@@ -132,7 +125,6 @@ impl<'a> Member<'a> {
         let is_heartbeat_due = self.heartbeat_sent_at.is_none_or(|sent| now >= sent + interval);
         let may_commit = !self.is_stable() || (now >= self.commit_at && !is_heartbeat_due);
         let is_classic = self.workload.group_protocol == GroupProtocol::Classic;
-        let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
         match &self.stage {
             _ if now < self.retry_at => Ok(()),
             _ if may_commit && !consumer.uncommitted.is_empty() => self.commit(now, link, consumer),
@@ -141,42 +133,28 @@ impl<'a> Member<'a> {
             Stage::Joining | Stage::Stable | Stage::Leaving if !is_classic => {
                 link.call(now, i16::MAX, &self.consumer_heartbeat(consumer))
             }
-            Stage::Joining => link.call(now, i16::MAX, &self.join_request()?),
+            Stage::Joining => {
+                let topics = self.subscription();
+                let request =
+                    self.identity.join_request(CLASSIC_ASSIGNOR, topics, REBALANCE_TIMEOUT_MS)?;
+                link.call(now, i16::MAX, &request)
+            }
             Stage::Syncing(assignments) => {
-                let request = SyncGroupRequest {
-                    group_id,
-                    generation_id: self.epoch,
-                    member_id,
-                    protocol_type: Some(static_str(PROTOCOL_TYPE)),
-                    protocol_name: Some(static_str(CLASSIC_ASSIGNOR)),
-                    assignments: assignments.clone(),
-                    ..Default::default()
-                };
+                let assignor = Some(static_str(CLASSIC_ASSIGNOR));
+                let request = self.identity.sync_request(self.epoch, assignor, assignments)?;
                 link.call(now, i16::MAX, &request)
             }
             Stage::Resuming(partitions) => {
-                let topics = Some(self.nest(partitions.iter().copied(), |name, _, indexes| {
-                    OffsetFetchRequestTopic {
-                        name,
-                        partition_indexes: indexes,
-                        ..Default::default()
-                    }
-                }));
-                let request = OffsetFetchRequest { group_id, topics, ..Default::default() };
-                link.call(now, OFFSET_FETCH_VERSION_MAX, &request)
+                let topics = self.nest(partitions.iter().copied(), |name, _, all| (name, all));
+                let request = self.identity.offset_fetch_request(topics);
+                link.call(now, version_max(ApiKey::OffsetFetch), &request)
             }
-            Stage::Stable => {
-                let generation_id = self.epoch;
-                let request =
-                    HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
-                link.call(now, i16::MAX, &request)
-            }
+            Stage::Stable => link.call(now, i16::MAX, &self.identity.heartbeat_request(self.epoch)),
             Stage::Leaving => {
-                let request = LeaveGroupRequest { group_id, member_id, ..Default::default() };
-                link.call(now, LEAVE_VERSION_MAX, &request)
+                link.call(now, version_max(ApiKey::LeaveGroup), &self.identity.leave_request())
             }
             Stage::Deleting => {
-                let groups_names = vec![group_id];
+                let groups_names = vec![self.identity.group.clone()];
                 link.call(
                     now,
                     i16::MAX,
@@ -205,18 +183,10 @@ impl<'a> Member<'a> {
                 consumer.uncommitted.clear();
                 self.heartbeat_sent_at = None;
             }
-            ErrorCode::MEMBER_ID_REQUIRED
-            | ErrorCode::REBALANCE_IN_PROGRESS
-            | ErrorCode::ILLEGAL_GENERATION
-            | ErrorCode::FENCED_MEMBER_EPOCH
-            | ErrorCode::UNKNOWN_MEMBER_ID => {
+            _ if code == ErrorCode::FENCED_MEMBER_EPOCH || self.identity.prepare_rejoin(code) => {
                 if code != ErrorCode::REBALANCE_IN_PROGRESS || sent.api != ApiKey::Heartbeat {
                     consumer.uncommitted.clear();
                     self.epoch = 0;
-                }
-                let is_classic = self.workload.group_protocol == GroupProtocol::Classic;
-                if is_classic && code == ErrorCode::UNKNOWN_MEMBER_ID {
-                    self.member_id = Str::new();
                 }
                 consumer.retain(&[]);
                 self.stage = Stage::Joining;
@@ -226,8 +196,8 @@ impl<'a> Member<'a> {
                 return Ok(Some(code));
             }
             _ => {
-                let error = Error::kafka(code, None);
-                return Err(format!("{} for group {:?} failed: {error}", sent.api, &*self.group));
+                let (group, error) = (&*self.identity.group, Error::kafka(code, None));
+                return Err(format!("{} for group {group:?} failed: {error}", sent.api));
             }
         }
         Ok(None)
@@ -241,7 +211,7 @@ impl<'a> Member<'a> {
         consumer: &mut Consumer<'_>,
     ) -> Result<ErrorCode, String> {
         match sent.api {
-            ApiKey::JoinGroup => self.on_join(sent.decode::<JoinGroupRequest>(frame)?),
+            ApiKey::JoinGroup => Ok(self.on_join(sent.decode::<JoinGroupRequest>(frame)?)),
             ApiKey::SyncGroup => {
                 let response = sent.decode::<SyncGroupRequest>(frame)?;
                 if !response.error_code.is_error() {
@@ -303,25 +273,11 @@ impl<'a> Member<'a> {
         self.committing = consumer.uncommitted.iter().map(|(id, offset)| (*id, *offset)).collect();
         let topics = self.topics.nest(
             self.committing.iter().copied(),
-            |partition_index, committed_offset| OffsetCommitRequestPartition {
-                partition_index,
-                committed_offset,
-                ..Default::default()
-            },
-            |topic, partitions| OffsetCommitRequestTopic {
-                name: topic.name.clone(),
-                partitions,
-                ..Default::default()
-            },
+            |index, offset| (index, offset),
+            |topic, offsets| (topic.name.clone(), offsets),
         );
-        let request = OffsetCommitRequest {
-            group_id: self.group.clone(),
-            generation_id_or_member_epoch: self.epoch,
-            member_id: self.member_id.clone(),
-            topics,
-            ..Default::default()
-        };
-        link.call(now, OFFSET_COMMIT_VERSION_MAX, &request)
+        let request = self.identity.commit_request(self.epoch, topics);
+        link.call(now, version_max(ApiKey::OffsetCommit), &request)
     }
 
     fn end_commit(&mut self, consumer: &mut Consumer<'_>) {
@@ -332,29 +288,13 @@ impl<'a> Member<'a> {
         }
     }
 
-    fn join_request(&self) -> Result<JoinGroupRequest, String> {
-        let subscription =
-            ConsumerProtocolSubscription { topics: self.subscription(), ..Default::default() };
-        let (name, metadata) =
-            (static_str(CLASSIC_ASSIGNOR), client::encode_embedded(&subscription)?);
-        Ok(JoinGroupRequest {
-            group_id: self.group.clone(),
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: SESSION_TIMEOUT_MS,
-            member_id: self.member_id.clone(),
-            protocol_type: static_str(PROTOCOL_TYPE),
-            protocols: vec![JoinGroupRequestProtocol { name, metadata, ..Default::default() }],
-            ..Default::default()
-        })
-    }
-
     /// Only the leader learns the members. They all have its subscription.
-    fn on_join(&mut self, response: JoinGroupResponse) -> Result<ErrorCode, String> {
+    fn on_join(&mut self, response: JoinGroupResponse) -> ErrorCode {
         if !response.member_id.is_empty() {
-            self.member_id = response.member_id;
+            self.identity.id = response.member_id;
         }
         if response.error_code.is_error() {
-            return Ok(response.error_code);
+            return response.error_code;
         }
         let mut members = Vec::from_iter(response.members.into_iter().map(|it| it.member_id));
         members.compact_sort();
@@ -367,15 +307,10 @@ impl<'a> Member<'a> {
                 ..Default::default()
             });
             let own = ConsumerProtocolAssignment { assigned_partitions, ..Default::default() };
-            let assignment = client::encode_embedded(&own)?;
-            assignments.push(SyncGroupRequestAssignment {
-                member_id,
-                assignment,
-                ..Default::default()
-            });
+            assignments.push((member_id, own));
         }
         (self.epoch, self.stage) = (response.generation_id, Stage::Syncing(assignments));
-        Ok(ErrorCode::NONE)
+        ErrorCode::NONE
     }
 
     fn consumer_heartbeat(&mut self, consumer: &Consumer<'_>) -> ConsumerGroupHeartbeatRequest {
@@ -389,10 +324,10 @@ impl<'a> Member<'a> {
         });
         let is_full = !mem::take(&mut self.is_synchronized) || self.epoch == 0;
         ConsumerGroupHeartbeatRequest {
-            group_id: self.group.clone(),
-            member_id: self.member_id.clone(),
+            group_id: self.identity.group.clone(),
+            member_id: self.identity.id.clone(),
             member_epoch: self.epoch,
-            rebalance_timeout_ms: if is_full { SESSION_TIMEOUT_MS } else { -1 },
+            rebalance_timeout_ms: if is_full { REBALANCE_TIMEOUT_MS } else { -1 },
             subscribed_topic_names: is_full.then(|| self.subscription()),
             server_assignor: is_full.then(|| static_str(SERVER_ASSIGNOR)),
             topic_partitions: Some(owned),

@@ -7,10 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base::SortedMap;
-use protocol::{ApiKey, MetadataRequest, Request};
+use protocol::{MetadataRequest, Request};
 
 use crate::connection::{Client, InFlight};
 use crate::error::{Error, ErrorKind, Result, explain_denial, fatal, unavailable};
+use crate::requests::version_max;
 use crate::transport::ClientSettings;
 
 /// Addresses the connection for requests that any broker serves.
@@ -261,18 +262,5 @@ fn open(address: &str, settings: &ClientSettings) -> Result<Client> {
         Err(_) => {
             Err(fatal(format!("{address} is a controller's listener; pass a broker's address")))
         }
-    }
-}
-
-/// The last version that names topics, or takes a single key. One form then suits all brokers.
-fn version_max(api: ApiKey) -> i16 {
-    match api {
-        ApiKey::Produce | ApiKey::Fetch => 12,
-        ApiKey::OffsetCommit => 9,
-        ApiKey::OffsetFetch => 7,
-        ApiKey::DeleteTopics => 5,
-        ApiKey::FindCoordinator => 3,
-        ApiKey::LeaveGroup => 2,
-        _ => i16::MAX,
     }
 }

@@ -4,22 +4,17 @@
 use std::time::{Duration, Instant};
 
 use base::SortedMap;
-use client::{Error, Result, requests};
-use protocol::join_group_request::JoinGroupRequestProtocol;
-use protocol::sync_group_request::SyncGroupRequestAssignment;
+use client::{Error, ErrorKind, GroupMember, Result};
 use protocol::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest,
-    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, Str, SyncGroupRequest, static_str,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, ErrorCode, JoinGroupResponse, Str,
 };
 
 use super::keepalive::Keepalive;
 use super::{Offsets, assignor};
 use crate::commits;
-use crate::error::{check, has_code, unavailable};
+use crate::error::{check, unavailable};
 use crate::session::{Backoff, Route, Session};
 
-const PROTOCOL_TYPE: &str = "consumer";
-const SESSION_TIMEOUT_MS: i32 = 45_000;
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 /// A rebalance waits for its slowest member, which may take five minutes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(305);
@@ -31,9 +26,8 @@ type Assignment = Vec<(i32, Option<i64>)>;
 
 pub(super) struct Membership {
     session: Session,
-    group: Str,
+    member: GroupMember,
     topic: Str,
-    member_id: Str,
     /// `None` while the member has no assignment.
     generation: Option<i32>,
     committed: Offsets,
@@ -43,10 +37,10 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(session: Session, group: &str, topic: &Str) -> Self {
-        let (group, topic, next_heartbeat) = (group.into(), topic.clone(), Instant::now());
-        let (member_id, generation, committed) = Default::default();
+        let (member, topic) = (GroupMember::new(group.into()), topic.clone());
+        let (generation, committed, next_heartbeat) = (None, Offsets::new(), Instant::now());
         let keepalive = Keepalive::start(session.fork());
-        Self { session, group, topic, member_id, generation, committed, next_heartbeat, keepalive }
+        Self { session, member, topic, generation, committed, next_heartbeat, keepalive }
     }
 
     /// Whether a rebalance began while the output was blocked. The next poll then joins again.
@@ -78,71 +72,47 @@ impl Membership {
                 Ok(assignment) => return Ok(Some(assignment)),
                 Err(error) => self.prepare_rejoin(error)?,
             }
-            backoff.after(unavailable(format!("group {:?} is rebalancing", self.group)))?;
+            backoff.after(unavailable(format!("group {:?} is rebalancing", self.member.group)))?;
         }
     }
 
     pub(super) fn leave(mut self, printed: &Offsets) -> Result<()> {
         let committed = self.commit(printed);
-        if !self.member_id.is_empty() {
-            let (group_id, member_id) = (self.group.clone(), self.member_id);
-            let request = LeaveGroupRequest { group_id, member_id, ..Default::default() };
+        if !self.member.id.is_empty() {
+            let request = self.member.leave_request();
             // If this fails, the session timeout removes the member.
             self.session.accept_partial_results();
-            let route = Route::Group(&self.group);
+            let route = Route::Group(&self.member.group);
             let _ = self.session.query(route, &request, &|it| check(it.error_code, &None));
         }
-        committed
-            .map_err(|error| error.context(format!("cannot commit for group {:?}", self.group)))
+        committed.map_err(|error| {
+            error.context(format!("cannot commit for group {:?}", self.member.group))
+        })
     }
 
     /// Returns the error unless joining again resolves it.
     fn prepare_rejoin(&mut self, error: Error) -> Result<()> {
-        use ErrorCode as Code;
         self.generation = None;
-        let rejoin =
-            [Code::REBALANCE_IN_PROGRESS, Code::ILLEGAL_GENERATION, Code::MEMBER_ID_REQUIRED];
-        if has_code(&error, Code::UNKNOWN_MEMBER_ID) {
-            self.member_id = Str::new();
-        } else if !rejoin.iter().any(|code| has_code(&error, *code)) {
-            return Err(error.context(format!("group {:?}", self.group)));
+        match error.kind() {
+            ErrorKind::Kafka(code) if self.member.prepare_rejoin(code) => Ok(()),
+            _ => Err(error.context(format!("group {:?}", self.member.group))),
         }
-        Ok(())
     }
 
     fn join(&mut self) -> Result<Assignment> {
         let topics = vec![self.topic.clone()];
-        let metadata = client::encode_embedded(&ConsumerProtocolSubscription {
-            topics,
-            ..Default::default()
-        })?;
-        let name = static_str("range");
-        let request = JoinGroupRequest {
-            group_id: self.group.clone(),
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            member_id: self.member_id.clone(),
-            protocol_type: static_str(PROTOCOL_TYPE),
-            protocols: vec![JoinGroupRequestProtocol { name, metadata, ..Default::default() }],
-            ..Default::default()
-        };
+        let request = self.member.join_request("range", topics, REBALANCE_TIMEOUT_MS)?;
         let route = Route::Group(&request.group_id);
         let joined =
             self.session.call(route, &request, JOIN_TIMEOUT, &|it, _| match it.error_code {
                 ErrorCode::MEMBER_ID_REQUIRED => Ok(it),
                 code => check(code, &None).map(|()| it),
             })?;
-        self.member_id = joined.member_id.clone();
+        self.member.id = joined.member_id.clone();
         check(joined.error_code, &None)?;
-        let sync = SyncGroupRequest {
-            assignments: self.assign(&joined)?,
-            group_id: self.group.clone(),
-            generation_id: joined.generation_id,
-            member_id: joined.member_id,
-            protocol_type: Some(static_str(PROTOCOL_TYPE)),
-            protocol_name: joined.protocol_name,
-            ..Default::default()
-        };
+        let assignments = self.assign(&joined)?;
+        let sync =
+            self.member.sync_request(joined.generation_id, joined.protocol_name, &assignments)?;
         let assigned = self.session.call(route, &sync, JOIN_TIMEOUT, &|it, _| {
             check(it.error_code, &None)?;
             client::decode_embedded::<ConsumerProtocolAssignment>(&it.assignment)
@@ -151,12 +121,15 @@ impl Membership {
         let partitions = Vec::from_iter(own.flat_map(|it| it.partitions));
         self.committed = self.fetch_committed(&partitions)?;
         self.generation = Some(joined.generation_id);
-        self.keepalive.renew(self.heartbeat_request(joined.generation_id));
+        self.keepalive.renew(self.member.heartbeat_request(joined.generation_id));
         Ok(partitions.into_iter().map(|it| (it, self.committed.get(&it).copied())).collect())
     }
 
     /// Empty unless this member leads the group, since only the leader learns the members.
-    fn assign(&mut self, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>> {
+    fn assign(
+        &mut self,
+        joined: &JoinGroupResponse,
+    ) -> Result<Vec<(Str, ConsumerProtocolAssignment)>> {
         let mut subscriptions = SortedMap::new();
         for member in &joined.members {
             let subscription: ConsumerProtocolSubscription =
@@ -167,22 +140,13 @@ impl Membership {
         self.session.refresh(Some(&Vec::from_iter(topics)))?;
         let count =
             |name: &Str| self.session.metadata.topic(name).map_or(0, |it| it.partitions.len());
-        let assignments =
-            assignor::assign(&subscriptions, &count).into_iter().map(|(member_id, it)| {
-                let assignment = client::encode_embedded(&it)?;
-                Ok(SyncGroupRequestAssignment { member_id, assignment, ..Default::default() })
-            });
-        assignments.collect()
+        Ok(assignor::assign(&subscriptions, &count))
     }
 
     fn fetch_committed(&mut self, partitions: &[i32]) -> Result<Offsets> {
-        let mut request = requests::offset_fetch(&self.group, &self.topic, 0);
-        request
-            .topics
-            .iter_mut()
-            .flatten()
-            .for_each(|it| it.partition_indexes = partitions.to_vec());
-        self.session.query(Route::Group(&self.group), &request, &|response| {
+        let request =
+            self.member.offset_fetch_request(vec![(self.topic.clone(), partitions.to_vec())]);
+        self.session.query(Route::Group(&self.member.group), &request, &|response| {
             check(response.error_code, &None)?;
             let partitions = || response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions().try_for_each(|it| check(it.error_code, &None))?;
@@ -193,14 +157,10 @@ impl Membership {
 
     fn heartbeat(&mut self, generation_id: i32) -> Result<()> {
         self.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
-        let request = self.heartbeat_request(generation_id);
+        let request = self.member.heartbeat_request(generation_id);
         self.keepalive.renew(request.clone());
-        self.session.query(Route::Group(&self.group), &request, &|it| check(it.error_code, &None))
-    }
-
-    fn heartbeat_request(&self, generation_id: i32) -> HeartbeatRequest {
-        let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
-        HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() }
+        self.session
+            .query(Route::Group(&self.member.group), &request, &|it| check(it.error_code, &None))
     }
 
     fn commit(&mut self, printed: &Offsets) -> Result<()> {
@@ -210,8 +170,7 @@ impl Membership {
         let Some(generation) = self.generation.filter(|_| !changed.is_empty()) else {
             return Ok(());
         };
-        let member = Some((self.member_id.clone(), generation));
-        let results = commits::commit(&mut self.session, &self.group, member, &changed)?;
+        let results = commits::commit(&mut self.session, &self.member, Some(generation), &changed)?;
         results.into_values().collect::<Result<()>>()?;
         self.committed = printed.clone();
         Ok(())

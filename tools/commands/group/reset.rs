@@ -1,7 +1,7 @@
 //! `group reset`.
 
 use clap::{ArgGroup, Args, value_parser};
-use client::Result;
+use client::{GroupMember, Result};
 use cluster_state::{Group, GroupType};
 use protocol::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition as SharePartition,
@@ -89,7 +89,12 @@ impl Reset {
             let offsets = Vec::from_iter(chunk.iter().map(|it| (it.clone(), targets[it])));
             match group.kind {
                 GroupType::Share => alter_share_offsets(session, &self.group, &offsets),
-                _ => commits::commit(session, &self.group, None, &offsets),
+                _ => commits::commit(
+                    session,
+                    &GroupMember::new(self.group.as_str().into()),
+                    None,
+                    &offsets,
+                ),
             }
         });
         Ok(plan::applied(table, "reset", &outcomes))

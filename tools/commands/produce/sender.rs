@@ -9,7 +9,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use base::SortedMap;
-use client::{Error, Result};
+use client::{BatchWindow, Error, Result};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records, Str};
 
@@ -19,8 +19,6 @@ use crate::session::{Backoff, Sent, Session};
 use crate::terminal::Progress;
 
 const ROUNDS_IN_FLIGHT_MAX: usize = 8;
-/// A broker recognises duplicates of this many batches of a partition.
-const DEDUPLICATED_BATCHES: u8 = 5;
 
 /// The requests of one round, each with its batches.
 type Requests = Vec<(Result<Sent<ProduceRequest>>, Round)>;
@@ -31,19 +29,10 @@ pub(super) struct Sender<'a> {
     acks: i16,
     is_idempotent: bool,
     in_flight: VecDeque<Requests>,
-    windows: Vec<Window>,
+    windows: Vec<BatchWindow>,
     /// The longest delay that a quota has imposed.
     throttle: Duration,
     acknowledged: usize,
-}
-
-/// A partition's unacknowledged batches.
-#[derive(Clone, Copy)]
-struct Window {
-    used: u8,
-    /// One until the first acknowledgement: a leader accepts any sequence of an unknown producer,
-    /// so a second batch could overtake a rejected first one.
-    size: u8,
 }
 
 /// The unacknowledged batches of a round, and the most serious cause.
@@ -60,7 +49,7 @@ impl<'a> Sender<'a> {
         acks: i16,
         is_idempotent: bool,
     ) -> Self {
-        let windows = vec![Window { used: 0, size: 1 }; partitions];
+        let windows = vec![BatchWindow::default(); partitions];
         let (in_flight, throttle, acknowledged) = Default::default();
         Self { session, topic, acks, is_idempotent, in_flight, windows, throttle, acknowledged }
     }
@@ -83,7 +72,9 @@ impl<'a> Sender<'a> {
                     while !self.has_room_for(&round) {
                         self.complete_oldest()?;
                     }
-                    round.iter().for_each(|(partition, _)| self.windows[*partition].used += 1);
+                    for (partition, batch) in &round {
+                        self.windows[*partition].push(batch.header().base_sequence);
+                    }
                     let requests = self.send(round);
                     self.in_flight.push_back(requests);
                 }
@@ -94,10 +85,13 @@ impl<'a> Sender<'a> {
     }
 
     fn has_room_for(&self, round: &Round) -> bool {
-        let mut windows = round.iter().map(|(partition, _)| self.windows[*partition]);
+        let mut windows = round.iter().map(|(partition, _)| &self.windows[*partition]);
+        // Without sequence numbers, a second batch could overtake the retry of the first.
+        let has_room =
+            windows.all(|it| if self.is_idempotent { it.has_room() } else { it.is_empty() });
         // Under a quota, further requests would only time out in the socket.
         let rounds_max = if self.throttle.is_zero() { ROUNDS_IN_FLIGHT_MAX } else { 1 };
-        self.in_flight.len() < rounds_max && windows.all(|it| it.used < it.size)
+        self.in_flight.len() < rounds_max && has_room
     }
 
     fn complete_oldest(&mut self) -> Result<()> {
@@ -170,9 +164,7 @@ impl<'a> Sender<'a> {
                     continue;
                 }
                 self.acknowledged += batch.header().record_count as usize;
-                let window = &mut self.windows[partition];
-                window.used -= 1;
-                window.size = if self.is_idempotent { DEDUPLICATED_BATCHES } else { 1 };
+                self.windows[partition].acknowledge(batch.header().base_sequence);
             }
         }
         cause.map(|error| Failure { batches: unacknowledged, error })

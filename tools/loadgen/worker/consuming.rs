@@ -173,7 +173,9 @@ impl Worker<'_> {
                 self.flush(key);
             }
             Some(_) => {}
-            None => self.pool.connect(now, key, || Destination::Group(member.group.clone())),
+            None => {
+                self.pool.connect(now, key, || Destination::Group(member.identity.group.clone()))
+            }
         }
         Ok(())
     }
