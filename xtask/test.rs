@@ -16,11 +16,11 @@ use crate::workspace_root;
 /// The options of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Run only this step; may be given several times.
-    #[arg(long, value_name = "STEP")]
+    /// Run only these steps, separated by commas.
+    #[arg(long, value_name = "STEP", value_delimiter = ',')]
     only: Vec<String>,
-    /// Leave out this step; may be given several times.
-    #[arg(long, value_name = "STEP")]
+    /// Leave out these steps, separated by commas.
+    #[arg(long, value_name = "STEP", value_delimiter = ',')]
     skip: Vec<String>,
     /// Run the lints of Rust and the tests of `cargo test`. Needs no JVM or browser.
     #[arg(long)]
