@@ -190,7 +190,9 @@ impl Context {
             if let (true, Some(old), Some(own)) =
                 (self.listener.inbound, &self.identity, &new.identity)
             {
-                let checked = renewal::check(old, own, &java);
+                let loses_trust =
+                    self.check_trusts(self).is_ok() && new.check_trusts(&new).is_err();
+                let checked = renewal::check(old, own, loses_trust, &java);
                 checked.map_err(|cause| format!("clients would reject this node: {cause}"))?;
             }
         }

@@ -225,3 +225,20 @@ fn a_rejected_file_is_retried_but_reported_once() {
     watch.accept();
     assert!(!watch.has_failed() && !watch.poll());
 }
+
+#[test]
+fn a_client_listener_keeps_an_upper_intermediate_that_its_own_trust_store_needs() {
+    let node = Node::start();
+    let upper = identity("upper", Some(&node.ca), &[CA]);
+    let lower = identity("lower", Some(&upper), &[CA]);
+    let short = key_store(&identity("node old", Some(&lower), &[])) + &lower.certificate.pem();
+    node.write("key", &(short.clone() + &upper.certificate.pem()));
+    let settings =
+        [("key", "key"), ("trust", "current/trust")].into_iter().flat_map(|(store, file)| {
+            [("type", "PEM".to_owned()), ("location", node.path(file))]
+                .map(|(key, value)| (format!("ssl.{store}store.{key}"), value))
+        });
+    node.registry.add_server("L", settings.collect()).unwrap();
+    node.write("key", &short);
+    assert!(!node.settle() && node.serves(&node.ca, "old"));
+}

@@ -9,16 +9,22 @@ use crate::stores::Identity;
 use crate::trust::Trust;
 
 /// Each check applies only if `old` passes it. Otherwise the clients either tolerate that fault, or
-/// are locked out already.
-pub(crate) fn check(old: &Identity, new: &Identity, java: &SystemProperties) -> Result<(), String> {
+/// are locked out already. `loses_trust` says that the node's own trust store accepts only `old`.
+pub(crate) fn check(
+    old: &Identity,
+    new: &Identity,
+    loses_trust: bool,
+    java: &SystemProperties,
+) -> Result<(), String> {
     if old.leaf.check_usage(Side::Server).is_ok() {
         new.leaf.check_usage(Side::Server)?;
     }
     let Ok(old_path) = valid_path(old, java) else { return Ok(()) };
     let path = valid_path(new, java)?;
     // A certificate further up may be a cross-signed root, which clients can do without.
-    let intermediate = old_path.first().filter(|it| !it.is_signed_by(it));
-    match intermediate.filter(|it| path.is_empty() && new.leaf.is_signed_by(it)) {
+    let last = path.last().unwrap_or(&new.leaf);
+    let is_needed = (path.is_empty() || loses_trust) && !last.is_signed_by(last);
+    match old_path.iter().find(|it| is_needed && !it.is_signed_by(it) && last.is_signed_by(it)) {
         Some(issuer) => Err(format!("the chain of {} no longer includes {issuer}", new.leaf)),
         None => Ok(()),
     }

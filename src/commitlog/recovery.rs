@@ -636,7 +636,10 @@ impl Recovery {
     ) -> Box<Walk> {
         let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
         let path = names::segment_file(&self.params.directory, files.base, names::LOG);
+        let entry = index.offsets().last();
+        let entry = entry.filter(|it| u64::from(it.position) == scanner.position());
         Box::new(Walk {
+            indexed: entry.map(|it| files.base.plus(it.relative_offset.into())),
             uncached: (recovers && self.params.config.is_durable).then(|| FileRef::uncached(&path)),
             log: FileRef::new(path),
             end: files.base,
@@ -677,7 +680,7 @@ impl Recovery {
                 self.stage = Stage::Walking(walk);
                 return Ok(Progress::Pending);
             }
-            walk.invalid = walk.scanner.finish().err();
+            walk.invalid = walk.scanner.finish().err().or(walk.indexed.map(|_| Invalid::Corrupt));
         }
         if let Some(position) = self.find_misplaced(&walk) {
             self.misplaced = Some((walk.files.base, position));

@@ -13,6 +13,8 @@ const CHECKING_READ_BYTES: Tunable = Tunable::new("checking read", 50, 1 << 20);
 const HEADERS_READ_BYTES: Tunable = Tunable::new("headers read", 20, 64 << 10);
 /// The largest control batch body that is buffered. A transaction marker has under 30 bytes.
 const MARKER_BYTES_MAX: u64 = 1 << 10;
+/// The offset and the length of a batch, which that length does not count.
+const PREFIX_BYTES: u64 = 12;
 
 /// Why the bytes at a position are not a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,9 @@ struct Body {
     digest: Option<Digest>,
     /// The body so far, if the batch may be a transaction marker.
     marker: Option<BytesMut>,
+    /// Set if its length exceeds the file: the higher ends that it could have without one bit of
+    /// that length, last first. A valid CRC at such an end distinguishes damage from a torn write.
+    other_ends: Option<Vec<u64>>,
 }
 
 impl Scanner {
@@ -147,25 +152,41 @@ impl Scanner {
             return Err(Invalid::Corrupt);
         }
         if whole as u64 > self.end - self.position {
-            return Err(Invalid::Torn);
+            return self.begin_overlong(header, whole as u64);
         }
         let digest = self.checks_crc.then(|| header.digest(&self.partial));
         let remaining = (whole - seen) as u64;
         let ends = header.is_control() && header.has_producer_id();
         let marker = (ends && remaining <= MARKER_BYTES_MAX).then(BytesMut::new);
-        Ok(Body { header, remaining, digest, marker })
+        Ok(Body { header, remaining, digest, marker, other_ends: None })
+    }
+
+    #[cold]
+    fn begin_overlong(&self, header: BatchHeader, whole: u64) -> Result<Body, Invalid> {
+        let bits = (0..31).map(|it| 1 << it).filter(|bit| (whole - PREFIX_BYTES) & bit != 0);
+        let ends = bits.map(|bit| self.position + whole - bit);
+        let mut ends = Vec::from_iter(ends.filter(|end| (self.wanted..=self.end).contains(end)));
+        let first = ends.pop().filter(|_| self.checks_crc).ok_or(Invalid::Torn)?;
+        let (remaining, digest) = (first - self.wanted, Some(header.digest(&self.partial)));
+        Ok(Body { header, remaining, digest, marker: None, other_ends: Some(ends) })
     }
 
     fn ends_batch(
         &mut self,
         take: &mut impl FnMut(u64, &BatchHeader, Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Invalid> {
-        let Some(body) = self.body.take_if(|body| body.remaining == 0) else {
+        let Some(mut body) = self.body.take_if(|body| body.remaining == 0) else {
             return Ok(ControlFlow::Continue(()));
         };
         let is_right = |digest: &Digest| digest.finalize() == u64::from(body.header.crc);
-        if !body.digest.as_ref().is_none_or(is_right) {
-            return Err(Invalid::Corrupt);
+        match (body.digest.as_ref().is_none_or(is_right), &mut body.other_ends) {
+            (true, None) => {}
+            (false, Some(ends)) => {
+                body.remaining = ends.pop().ok_or(Invalid::Torn)? - self.wanted;
+                self.body = Some(body);
+                return Ok(ControlFlow::Continue(()));
+            }
+            (true, Some(_)) | (false, None) => return Err(Invalid::Corrupt),
         }
         let begins = self.position;
         self.position = self.wanted;

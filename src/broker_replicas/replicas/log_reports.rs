@@ -38,7 +38,7 @@ pub(super) fn collect(
 fn summary(log: &ManagedLog, integrity: Integrity) -> LogSummary {
     let (start, end) = (log.log_start_offset(), log.written_end_offset());
     // An epoch without records is no evidence, because a restarted leader adds its old epoch to
-    // whatever log it finds. But it is all that remains if the records have been deleted.
+    // a log with records. But it is all that remains if the records have been deleted.
     let is_emptied = start == end && end > Offset(0) && integrity != Integrity::Lost;
     let epochs = log.leader_epochs();
     let count = epochs.partition_point(|it| it.1 < end || is_emptied);

@@ -605,7 +605,13 @@ impl ReplicaManager {
         let can_lead = partition.is_leader() && logs[token].is_open() && !logs[token].is_loading();
         if can_lead {
             logs.run(cx, token, |log, now, effects, _| {
-                log.assign_leader_epoch(now, partition.leader_epoch(), effects);
+                // The epoch of an emptied log counts in elections. A crash may have emptied it, so
+                // a leadership from before this process's registration must not add one.
+                let end = log.end_offset();
+                let is_emptied = end > Offset(0) && end == log.log_start_offset();
+                if partition.has_been_in_sync() || !is_emptied {
+                    log.assign_leader_epoch(now, partition.leader_epoch(), effects);
+                }
             });
             self.advance(cx, token);
         }

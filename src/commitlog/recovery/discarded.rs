@@ -23,11 +23,14 @@ impl Recovery {
         let ((budget, high_watermark), invalid) = self.set_aside.as_ref().zip(walk.invalid)?;
         let (partition, offset) = (&self.params.partition, walk.end);
         // A crash explains invalid bytes only above the recovery point.
+        let (is_committed, is_durable) = (offset < *high_watermark, self.params.config.is_durable);
+        let may_be_damage = match invalid {
+            Invalid::Corrupt => is_committed || is_durable,
+            Invalid::Torn => is_committed && is_durable,
+        };
         let budget = if offset < self.found.recovery_point {
             budget.clone()
-        } else if invalid == Invalid::Corrupt
-            && (offset < *high_watermark || self.params.config.is_durable)
-        {
+        } else if may_be_damage {
             budget.for_unconfirmed()
         } else {
             return None;

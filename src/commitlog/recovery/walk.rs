@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use base::{LeaderEpoch, Offset};
 use io_api::FileRef;
+use records::MAGIC;
 
 use super::epoch_flips::EpochFlips;
 use super::misplaced::Jump;
@@ -29,6 +30,9 @@ pub(super) struct Walk {
     pub(super) jump: Option<Jump>,
     /// The position of a batch that an earlier walk has found to be misplaced.
     pub(super) misplaced: Option<u64>,
+    /// The offset of the index entry at which the walk has started, until a batch ends there.
+    /// Nothing else confirms the offset of the first batch.
+    pub(super) indexed: Option<Offset>,
     pub(super) scanner: Scanner,
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,
@@ -60,9 +64,11 @@ impl Walk {
         let mut in_order = true;
         let walked = self.scanner.feed(bytes, |position, header, records| {
             let next = header.next_offset();
+            self.indexed.take_if(|it| *it == header.last_offset() || header.magic != MAGIC);
             in_order = header.base_offset >= *end
                 && index::fits(base, header.last_offset())
-                && self.misplaced != Some(position);
+                && self.misplaced != Some(position)
+                && self.indexed.is_none_or(|it| header.last_offset() < it);
             if !in_order {
                 self.jump.iter_mut().for_each(|jump| jump.compare(header));
                 return ControlFlow::Break(());

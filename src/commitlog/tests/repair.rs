@@ -5,7 +5,7 @@ use records::{ControlKey, ControlType};
 
 use super::harness::params;
 use super::*;
-use crate::{CheckReason, ReplicaCopy};
+use crate::{Case, CheckReason, ReplicaCopy};
 
 const END: Offset = Offset(30);
 
@@ -278,15 +278,29 @@ fn a_deletion_from_before_the_second_replica_is_no_damage() {
 fn recovery_does_not_take_a_flipped_offset_for_a_gap() {
     // The batch of the last segment that gains 256 offsets, the high watermark, and the log end.
     for (batch, committed, end) in [(0, 30, 24), (1, 30, 26), (2, 30, 28), (2, 286, 286)] {
-        for clean_shutdown in [false, true] {
-            let (mut bench, mut out) = (healthy(), Vec::new());
+        // After a clean shutdown, the walk starts at the last index entry.
+        for (clean_shutdown, index_interval_bytes) in [(false, 4_096), (true, 4_096), (true, 1)] {
+            let config = || LogConfig { index_interval_bytes, ..config() };
+            let (mut bench, mut out) = (fill(Bench::create(config())), Vec::new());
             flip(&mut bench, 24, batch * batch_bytes() + 6);
             let found = Checkpoints { clean_shutdown, recovery_point: END, ..Default::default() };
             let mut log = Log::open(params(config()), found, &mut out);
             log.set_corrupt_aside(crate::SetAsideFiles::new(1 << 20), Offset(committed));
-            assert_eq!(Bench::run_new(bench.close(), log, out).log.end_offset(), Offset(end));
+            // The batches before that entry are left to the scrub.
+            let end = if index_interval_bytes == 1 && batch < 2 { END } else { Offset(end) };
+            assert_eq!(Bench::run_new(bench.close(), log, out).log.end_offset(), end);
         }
     }
+}
+
+#[test]
+fn recovery_notices_that_the_last_indexed_batch_has_lost_a_bit_of_its_offset() {
+    let config = || LogConfig { index_interval_bytes: 1, ..config() };
+    let mut disk = fill(Bench::create(config())).close();
+    let file = disk.files.get_mut(&Bench::path(&format!("{:020}.log", 24))).unwrap();
+    file[2 * batch_bytes() + 7] ^= 4;
+    let found = Checkpoints { clean_shutdown: true, recovery_point: END, ..Default::default() };
+    assert_eq!(Bench::open(disk, config(), found).log.end_offset(), Offset(28));
 }
 
 #[test]
@@ -302,5 +316,21 @@ fn recovery_corrects_an_epoch_that_its_successor_or_the_metadata_refutes() {
         let bench = Bench::run_new(bench.disk, log, out);
         assert_eq!(bench.log.latest_leader_epoch(), Some(LeaderEpoch(latest)));
         assert_eq!(content(&bench) == content(&healthy()), latest == 0);
+    }
+}
+
+#[test]
+fn recovery_does_not_take_a_flipped_length_for_a_torn_write() {
+    // The batch of the last segment, the bytes that the file loses, and the finding.
+    for (batch, lost, case) in [(1, 0, Case::Corrupt), (2, 0, Case::Corrupt), (2, 1, Case::Torn)] {
+        for byte in 8..11 {
+            let mut bench = healthy();
+            flip(&mut bench, 24, batch * batch_bytes() + byte);
+            let file = bench.disk.files.get_mut(&Bench::path(&format!("{:020}.log", 24))).unwrap();
+            file.truncate(file.len() - lost);
+            let events = Bench::open(bench.disk, config(), Checkpoints::default()).events;
+            let [LogEvent::Opened { cases, .. }, ..] = events[..] else { panic!("{events:?}") };
+            assert!(cases.contains(case), "{cases:?} for byte {byte} of batch {batch}");
+        }
     }
 }

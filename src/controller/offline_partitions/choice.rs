@@ -132,13 +132,7 @@ pub(super) fn best(all: &[Replica]) -> Option<&Replica> {
     let candidates = ready().filter(|it| {
         base.is_none_or(|base| it.state.log().is_some_and(|log| continues(log, base)))
     });
-    // A crash can empty a log and leave it the epoch of the records that it has lost.
-    let longest = candidates.clone().filter_map(|it| Some(it.state.log()?.end)).max();
-    let is_emptied = |it: &Replica| {
-        !it.is_intact()
-            && it.state.log().is_some_and(|log| log.start == log.end && Some(log.end) < longest)
-    };
-    candidates.filter(|it| !is_emptied(it)).max_by_key(|it| {
+    candidates.max_by_key(|it| {
         (it.may_have_records(), position(it), !it.is_damaged(), it.is_last_leader, it.standing)
     })
 }
@@ -189,7 +183,7 @@ mod tests {
                     Integrity::Intact
                 },
                 is_damaged: kind == "damaged",
-                start: words[2].split_once('@').map_or(Offset(0), |it| epoch(it).1),
+                start: Offset(0),
                 end: Offset(words.last().unwrap().parse().unwrap()),
                 epochs: words.iter().filter_map(|it| it.split_once('@')).map(epoch).collect(),
             }),
@@ -221,8 +215,6 @@ mod tests {
             unknown crashed 0@0 90, unknown crashed 0@0 1@50 60 => 2 unclean 0
             unknown crashed 0@0 1@50 60, leader crashed 0@0 40 => 1 unclean 0
             unknown crashed 0@0 1@50 60, leader crashed 0@0 55 => 2 unclean 0
-            unknown crashed 0@27 51, leader crashed 1@27 27 => 1 unclean 0
-            unknown crashed 0@27 51, leader intact 1@27 27 => 2 unclean 0
             isr crashed 0@0 80, unknown crashed 0@0 90 => 2 unclean 0
             lost crashed 0@0 80, unknown intact 0@0 10 => 1 unclean 0
             elr damaged 0@0 9, elr intact 0@0 9, elr intact 0@0 9 => 2 clean 0";

@@ -91,6 +91,11 @@ impl Census {
         self.verdict
     }
 
+    /// Whether every member is running, and no other one has a clock to compare.
+    pub(super) fn has_one_clock(&self) -> bool {
+        self.verdict == Verdict::Alone && self.pending_since.is_none()
+    }
+
     /// The nodes that disagree with the last verdict.
     pub(super) fn skews(&self) -> Vec<ClockSkew> {
         let (Verdict::Majority(time) | Verdict::Split(time)) = self.verdict else {

@@ -106,6 +106,9 @@ impl Clocks {
         census.record(now, node, report, self.keeper.majority());
         let voters = raft.voters().iter().map(|voter| voter.key.id);
         let verdict = census.verdict(now, voters.chain(image.brokers().keys().copied()));
+        if census.has_one_clock() {
+            self.keeper.end_split();
+        }
         self.keeper.on_verdict(verdict);
         verdict
     }

@@ -102,6 +102,13 @@ impl Timekeeper {
         self.decide();
     }
 
+    /// The nodes with other clocks have left the cluster, so no majority can ever decide.
+    pub(super) fn end_split(&mut self) {
+        if matches!(self.verdict, Verdict::Split(_)) {
+            self.verdict = Verdict::Alone;
+        }
+    }
+
     fn own_clock(&self) -> AnchoredClock {
         AnchoredClock::new(self.own)
     }

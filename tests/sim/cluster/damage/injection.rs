@@ -4,15 +4,13 @@ use std::path::Path;
 
 use base::Random;
 
-use super::copies::{intact, segments};
+use super::copies::segments;
 use super::incident::{Damage, Incident};
 use super::{DamageRun, PARTITIONS};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::Plan;
 use crate::node::{FIRST_DIRECTORY, Node, SECOND_DIRECTORY};
 
-/// The position of that field in a batch.
-const BATCH_LENGTH: std::ops::Range<usize> = 8..12;
 const DAY_MS: i64 = 86_400_000;
 
 impl DamageRun {
@@ -40,9 +38,7 @@ impl DamageRun {
             Damage::RemovedSegments => {
                 return PARTITIONS.filter(|it| self.remove_segments(node, *it, rng)).collect();
             }
-            Damage::FlippedBit => {
-                return PARTITIONS.filter(|it| self.flip_bit(node, *it, rng)).collect();
-            }
+            Damage::FlippedBit => PARTITIONS.for_each(|it| self.flip_bit(node, it, rng)),
             Damage::WrongClock => world.set_wall_clock(node, pick(rng, &[8, 8, 400, -8]) * DAY_MS),
             Damage::ShortReads => {
                 world.disk_faults(node).short_reads_per_million = pick(rng, &[100_000, 1_000_000]);
@@ -77,22 +73,18 @@ impl DamageRun {
         with_indexes && first > 0 && last + 1 == segments.len()
     }
 
-    /// Returns whether the bit is in the length of a batch, which can then look torn.
-    fn flip_bit(&mut self, node: usize, partition: i32, rng: &mut Random) -> bool {
+    fn flip_bit(&mut self, node: usize, partition: i32, rng: &mut Random) {
         let world = &mut self.env.world;
         let disk = world.disk(node);
         let length = |path: &Path| disk.peek(path).map_or(0, <[u8]>::len) as u64;
         let mut segments = segments(disk, partition);
         segments.retain(|it| length(it) > 0);
         if segments.is_empty() {
-            return false;
+            return;
         }
         let segment = &segments[rng.below(segments.len() as u64) as usize];
         let position = rng.below(length(segment)) as usize;
         disk.flip_bit(segment, position);
-        let valid_bytes: usize =
-            intact(disk.peek(segment).unwrap_or_default()).map(|it| it.size()).sum();
         world.note(format_args!("step n{node} flips {position} of {}", segment.display()), &[]);
-        BATCH_LENGTH.contains(&position.saturating_sub(valid_bytes))
     }
 }

@@ -239,3 +239,20 @@ fn a_wrong_active_controller_misleads_no_broker() {
         assert_eq!(site.cluster.list_offset("plain", -2), 1);
     }
 }
+
+#[test]
+fn the_clock_of_a_stopped_broker_delays_expiry_until_it_is_unregistered() {
+    let specs = [NodeSpec::new(true, true), NodeSpec::new(true, false)];
+    let configs = || CONFIGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
+    let node = |index| RealNode::new(&specs, index, &[FIRST_DIRECTORY], configs());
+    let mut cluster = Cluster::of((0..2).map(node));
+    cluster.world().set_wall_clock(1, -EIGHT_DAYS_MS);
+    cluster.start_all(2);
+    cluster.create_topic("plain", &[0], &[]);
+    cluster.write("plain", ("old", None));
+    cluster.stop(1);
+    cluster.run_ms(PROBATION_MS + LIFETIME_MS);
+    assert_eq!(cluster.list_offset("plain", -2), 0);
+    cluster.call(0, &protocol::UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+    cluster.wait_until("the record expires", |it| it.list_offset("plain", -2) == 1);
+}

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use base::NodeId;
+use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::update_features_request::FeatureUpdateKey;
-use protocol::{ElectLeadersRequest, ErrorCode, UpdateFeaturesRequest};
+use protocol::{DeleteRecordsRequest, ElectLeadersRequest, ErrorCode, UpdateFeaturesRequest};
 use sim::node::FIRST_DIRECTORY;
 use sim::scripted::{Cluster, Configs, Entity};
 use sim_driver::Crash;
@@ -169,4 +170,52 @@ fn reports_take_several_heartbeats_if_many_partitions_are_offline() {
     start(&mut cluster, &[0]);
     let are_led = |it: &mut Cluster| (0..600).all(|index| it.partition("t", index).leader.0 == 1);
     assert!(cluster.time_until(1_500, 50, are_led).is_some());
+}
+
+fn delete_records(cluster: &mut Cluster, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 1_000, ..Default::default() };
+    cluster.call(cluster.leader("t", 0), &request);
+    assert_eq!(cluster.list_offset("t", -2), offset);
+}
+
+#[test]
+fn a_last_leader_that_has_deleted_its_records_wins_over_a_longer_log_that_has_diverged() {
+    let mut cluster = with_stale_replica(&[], &[("unclean.leader.election.enable", "true")]);
+    [1, 2].into_iter().for_each(|node| cluster.stop(node));
+    start(&mut cluster, &[0]);
+    assert!(time_to_leader(&mut cluster).is_some());
+    cluster.alter(Entity::Topic("t"), &[("unclean.leader.election.enable", "false")]);
+    assert_eq!(cluster.write("t", ("new", None)), 1);
+    delete_records(&mut cluster, 2);
+    cluster.run_ms(61_000);
+    cluster.kill(0);
+    start(&mut cluster, &[0, 1, 2]);
+    assert!(time_to_leader(&mut cluster).is_some());
+    cluster.wait_until("they are in sync", |it| it.partition("t", 0).isr.len() == 3);
+    assert_eq!(cluster.list_offset("t", -1), 2);
+}
+
+#[test]
+fn a_restarted_leader_whose_recovery_has_emptied_its_log_does_not_win_by_its_epoch() {
+    let mut cluster = Cluster::with_brokers(4, &[]);
+    cluster.create_topic("t", &[1, 2], &[]);
+    (0..3).for_each(|_| _ = cluster.write("t", ("a", None)));
+    delete_records(&mut cluster, 1);
+    cluster.run_ms(61_000);
+    cluster.stop(1);
+    cluster.run_ms(5_000);
+    // Without the controller, it finds itself as the leader when it returns.
+    cluster.kill(CONTROLLER);
+    cluster.kill(2);
+    let segment = Path::new(FIRST_DIRECTORY).join("t-0/00000000000000000000.log");
+    cluster.world().disk(2).flip_bit(&segment, 64);
+    [CONTROLLER, 2].into_iter().for_each(|node| cluster.start(node));
+    // Its next recovery must not find that epoch either.
+    cluster.run_ms(12_000);
+    cluster.kill(2);
+    [1, 2].into_iter().for_each(|node| cluster.start(node));
+    cluster.wait_until("they are in sync", |it| it.partition("t", 0).isr.len() == 2);
+    assert_eq!(cluster.list_offset("t", -1), 3);
 }
