@@ -173,6 +173,12 @@ impl RealNode {
         self.with_limits(limits)
     }
 
+    /// Sets the memory budget for requests and responses.
+    pub fn with_memory_bytes(self, memory_bytes: usize) -> Self {
+        let limits = NodeLimits { memory_bytes, ..self.limits };
+        self.with_limits(limits)
+    }
+
     /// Moves a random partition to a random shard, at most this often.
     pub fn with_shard_moves(self, shard_move_interval: Option<Duration>) -> Self {
         Self { shard_move_interval, ..self }

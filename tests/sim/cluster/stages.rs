@@ -49,7 +49,10 @@ impl<W: Workload<Message>> Runner<W> {
 impl<W: Workload<Message>> ClusterRun<W> {
     pub(crate) fn of(plan: &Plan, options: Options, workload: W) -> Self {
         let traffic = Traffic::new(plan, Random::new(options.seed).fork("load"));
-        Self::new(options, plan.faults.clone(), plan.limits.lane_slots, (workload, traffic))
+        let mut run =
+            Self::new(options, plan.faults.clone(), plan.limits.lane_slots, (workload, traffic));
+        run.workload.1.rejoins.watch(&mut run.env);
+        run
     }
 
     /// Starts the nodes and the workers. Only [`Focus::Faults`] does not wait until they work.

@@ -6,6 +6,7 @@ use node::Message;
 use crate::client::Disconnect;
 use crate::cluster::burst::Burst;
 use crate::cluster::checkers::quiet::Quiet;
+use crate::cluster::checkers::rejoins::Rejoins;
 use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::load::Load;
 use crate::cluster::plan::{Focus, Plan};
@@ -23,6 +24,7 @@ pub(crate) struct Traffic {
     pub(crate) state: ExpectedState,
     pub(crate) load: Load,
     pub(crate) quiet: Quiet,
+    pub(crate) rejoins: Rejoins,
     workers: Vec<Worker>,
     pace_us_max: u64,
     timers: Timers<Timer>,
@@ -51,6 +53,7 @@ impl Traffic {
             state,
             load: Load::new(plan, random),
             quiet: Quiet::new(plan.replica_lag_max),
+            rejoins: Rejoins::new(),
             workers,
             pace_us_max: PACE_US_MAX * slowdown,
             timers: Timers::default(),
@@ -131,6 +134,7 @@ impl Traffic {
 impl Workload<Message> for Traffic {
     fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
         let now = env.world.now();
+        self.rejoins.observe(now, event)?;
         match *event {
             Event::Socket(socket, ref event) => {
                 match self.workers.iter().position(|worker| worker.client.owns(socket)) {

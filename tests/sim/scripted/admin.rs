@@ -11,6 +11,7 @@ use protocol::incremental_alter_configs_request::{AlterConfigsResource, Alterabl
 use protocol::{CreateTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest};
 
 use super::{Cluster, Configs};
+use crate::cluster::requests;
 
 /// Ample time for the brokers to apply a committed metadata record.
 const PROPAGATION_MS: u64 = 50;
@@ -91,6 +92,15 @@ impl Cluster {
         let response = self.call(node, &request);
         self.run_ms(PROPAGATION_MS);
         response.responses[0].error_code
+    }
+
+    /// Reorders the replicas of partition 0, and elects the first.
+    #[track_caller]
+    pub fn move_leader(&mut self, topic: &str, replicas: &[usize]) {
+        self.call(self.any_broker(), &requests::reassign(topic, 0, replicas));
+        self.call(self.any_broker(), &requests::elect_preferred(topic, 0));
+        self.run_ms(PROPAGATION_MS);
+        assert_eq!(self.leader(topic, 0), replicas[0]);
     }
 
     /// The committed state of a partition.

@@ -10,7 +10,7 @@ use protocol::produce_response::PartitionProduceResponse;
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, ProduceRequest, Records};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
-use super::Cluster;
+use super::{Cluster, Pending};
 
 /// The last version of Produce and of Fetch that names topics instead of using their ids.
 const VERSION: i16 = 12;
@@ -21,27 +21,38 @@ pub type Record<'a> = (&'a str, Option<&'a [u8]>);
 impl Cluster {
     /// Writes one record with the current time and `acks=all`, and returns its offset.
     #[track_caller]
-    pub fn write(&mut self, topic: &str, (key, value): Record<'_>) -> i64 {
-        let timestamp = self.wall_ms(self.leader(topic, 0));
-        let mut builder = BatchBuilder::new(Offset(0), Compression::None);
-        builder.append(&NewRecord { timestamp, key: Some(key.as_bytes()), value, headers: &[] });
-        let response = self.produce(topic, &builder.build());
+    pub fn write(&mut self, topic: &str, record: Record<'_>) -> i64 {
+        let response = self.produce(topic, &self.batch_of(topic, record));
         assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
         response.base_offset
+    }
+
+    /// Sends one record with the current time on a new connection, without waiting.
+    #[track_caller]
+    pub fn begin_write(
+        &mut self,
+        topic: &str,
+        acks: i16,
+        record: Record<'_>,
+    ) -> Pending<ProduceRequest> {
+        let request = produce_request(topic, acks, &self.batch_of(topic, record));
+        let connection = self.connect(self.leader(topic, 0));
+        self.send(connection, VERSION, &request)
+    }
+
+    /// Waits until a write of [`Self::begin_write`] succeeds, and returns its offset.
+    #[track_caller]
+    pub fn finish_write(&mut self, write: Pending<ProduceRequest>) -> i64 {
+        let response = self.receive(write).expect("the connection stays open");
+        let partition = &response.responses[0].partition_responses[0];
+        assert_eq!(partition.error_code, ErrorCode::NONE, "{response:?}");
+        partition.base_offset
     }
 
     /// Sends a batch with `acks=all`.
     #[track_caller]
     pub fn produce(&mut self, topic: &str, batch: &Batch) -> PartitionProduceResponse {
-        let records = Some(Records::Bytes(batch.bytes().clone()));
-        let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
-        let data = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 60_000,
-            topic_data: vec![data],
-            ..Default::default()
-        };
+        let request = produce_request(topic, -1, batch);
         let mut response = self.call_version(self.leader(topic, 0), VERSION, &request);
         response.responses.remove(0).partition_responses.remove(0)
     }
@@ -72,6 +83,14 @@ impl Cluster {
         assert_eq!(partition.error_code, ErrorCode::NONE, "{response:?}");
         partition.offset
     }
+
+    #[track_caller]
+    fn batch_of(&self, topic: &str, (key, value): Record<'_>) -> Batch {
+        let timestamp = self.wall_ms(self.leader(topic, 0));
+        let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+        builder.append(&NewRecord { timestamp, key: Some(key.as_bytes()), value, headers: &[] });
+        builder.build()
+    }
 }
 
 /// The complete batches of a fetched partition.
@@ -89,4 +108,11 @@ pub fn batches(partition: &PartitionData) -> Vec<Batch> {
         batches.push(batch);
     }
     batches
+}
+
+fn produce_request(topic: &str, acks: i16, batch: &Batch) -> ProduceRequest {
+    let records = Some(Records::Bytes(batch.bytes().clone()));
+    let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
+    let data = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
+    ProduceRequest { acks, timeout_ms: 60_000, topic_data: vec![data], ..Default::default() }
 }

@@ -1,5 +1,6 @@
 //! The scripted and seeded simulations. They share one binary, which compiles faster than many.
 
+mod admission;
 mod balance;
 mod boundaries;
 mod configs;
@@ -10,6 +11,7 @@ mod implicit_sessions;
 mod journal;
 mod log_dirs;
 mod quorums;
+mod replication;
 mod restarts;
 mod seeds;
 mod set_aside;

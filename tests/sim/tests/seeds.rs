@@ -34,22 +34,6 @@ fn clusters_recover_and_lose_nothing() {
     }
 }
 
-/// Each seed fails when its fault is put back into the code. Choose them again after changing what
-/// a seed draws.
-#[test]
-fn seeds_that_expose_known_faults_pass() {
-    for (seed, fault) in [
-        (17, "a deposed leader refills a file that it is sending"),
-        (28, "a stopped follower rejoins the ISR on its stale position"),
-        (89, "Produce waits behind admin requests while the quorum is lost"),
-        (125, "follower fetches wait behind the acks=all requests that need them"),
-    ] {
-        if let Err(violation) = cluster::run(Options { seed, ..Options::default() }).outcome {
-            panic!("cluster seed {seed}, which checks whether {fault}: {violation}");
-        }
-    }
-}
-
 #[test]
 fn a_seed_is_reproducible() {
     // With a line kept, the hash also covers the text of every event.

@@ -6,6 +6,7 @@ pub(crate) mod offsets;
 pub(crate) mod overload;
 pub(crate) mod ownership;
 pub(crate) mod quiet;
+pub(crate) mod rejoins;
 pub(crate) mod replicas;
 pub(crate) mod resources;
 pub(crate) mod share;
