@@ -4,8 +4,8 @@
 //! method for each common operation. [`Session`] routes requests to leaders, coordinators and the
 //! controller, and retries while those move. [`requests`] builds common requests for callers that
 //! choose the version or pipeline them. [`ConnectionOptions`] select a cluster on the command line.
-//! [`Software`] distinguishes Corelane from the releases of Kafka. [`GroupMember`], [`BatchWindow`] and
-//! [`AbortFilter`] have the rules that the commands and the load generator share.
+//! [`Software`] distinguishes Corelane from the releases of Kafka. [`GroupMember`], [`BatchWindow`]
+//! and [`AbortFilter`] have the rules that the commands and the load generator share.
 //!
 //! Depends on `protocol` and `records` for messages, and on `tls`, `sasl` and `login` for secured
 //! listeners. It omits batching, assignors, the loops of producers and consumers, transactions and

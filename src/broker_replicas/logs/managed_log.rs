@@ -481,7 +481,8 @@ impl ManagedLog {
             })
     }
 
-    /// The end of the records that are written and, under `flush.messages=1` or for a transaction, synced.
+    /// The end of the records that are written and, under `flush.messages=1` or for a transaction,
+    /// synced.
     #[inline]
     pub(crate) fn stored_end(&self) -> Offset {
         match self.counts_only_synced() {
