@@ -110,7 +110,8 @@ pub fn batches(partition: &PartitionData) -> Vec<Batch> {
     batches
 }
 
-fn produce_request(topic: &str, acks: i16, batch: &Batch) -> ProduceRequest {
+/// A request with one batch for partition 0.
+pub fn produce_request(topic: &str, acks: i16, batch: &Batch) -> ProduceRequest {
     let records = Some(Records::Bytes(batch.bytes().clone()));
     let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
     let data = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };

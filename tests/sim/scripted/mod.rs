@@ -16,7 +16,7 @@ use sim_driver::{Crash, FaultPlan, World};
 
 pub use self::admin::Entity;
 pub use self::connections::{Connection, Connections, Pending};
-pub use self::data::{Record, batches};
+pub use self::data::{Record, batches, produce_request};
 use crate::node::{FIRST_DIRECTORY, Node, NodeSpec, RealNode};
 use crate::runner::{Options, Runner};
 

@@ -213,7 +213,8 @@ fn a_restarted_leader_whose_recovery_has_emptied_its_log_does_not_win_by_its_epo
     cluster.world().disk(2).flip_bit(&segment, 64);
     [CONTROLLER, 2].into_iter().for_each(|node| cluster.start(node));
     // Its next recovery must not find that epoch either.
-    cluster.run_ms(12_000);
+    cluster.wait_until("it is deposed", |it| it.partition("t", 0).leader == NodeId::NONE);
+    cluster.run_ms(3_000);
     cluster.kill(2);
     [1, 2].into_iter().for_each(|node| cluster.start(node));
     cluster.wait_until("they are in sync", |it| it.partition("t", 0).isr.len() == 2);

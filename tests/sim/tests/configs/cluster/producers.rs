@@ -3,10 +3,9 @@
 use base::{NodeId, Offset, ProducerEpoch, ProducerId};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::fetch_request::ReplicaState;
-use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest, ProduceRequest, Records};
+use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
-use sim::scripted::{Cluster, Configs, Entity};
+use sim::scripted::{Cluster, Configs, Entity, produce_request};
 
 use super::{Source, assert_within};
 
@@ -196,12 +195,7 @@ fn produce_requests_are_pipelined_unless_a_kafka_broker_has_fetched_recently() {
         cluster.kill(1);
         let connection = cluster.connect(0);
         for sequence in 1..=3 {
-            let records = Some(Records::Bytes(batch(&cluster, sequence, 0).bytes().clone()));
-            let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
-            let topic_data =
-                vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
-            let request =
-                ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
+            let request = produce_request("t", -1, &batch(&cluster, sequence, 0));
             let _unanswered = cluster.send(connection, 12, &request);
             cluster.run_ms(100);
         }
