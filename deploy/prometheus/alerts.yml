@@ -174,6 +174,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its metadata log."
 
+      - alert: CorelaneBrokerUnhealthy
+        expr: |
+          max by (job, namespace, broker, cause) (max_over_time(corelane_broker_unhealthy[5m])) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.broker }} is unhealthy ({{ $labels.cause }})."
+
       - alert: CorelaneClockDisagrees
         expr: max_over_time(corelane_clock_disagrees[5m]) > 0
         for: 1m

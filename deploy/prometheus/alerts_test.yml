@@ -238,6 +238,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_broker_unhealthy{job="events", instance="a", broker="2", cause="disk"}'
+        values: _ 1 stale
+      - series: 'corelane_broker_unhealthy{job="events", instance="b", broker="2", cause="disk"}'
+        values: _ 1 stale
+    alert_rule_test:
+      - { alertname: CorelaneBrokerUnhealthy, eval_time: 10m, exp_alerts: [] }
+      - alertname: CorelaneBrokerUnhealthy
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: events, broker: "2", cause: disk, severity: warning }
+            exp_annotations:
+              summary: "Broker 2 is unhealthy (disk)."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_clock_disagrees{job="events", instance="a"}'
         values: 0 1 0x58
       - series: 'corelane_clock_disagrees{job="healthy", instance="a"}'

@@ -13,6 +13,7 @@ mod content;
 mod disk;
 mod fault;
 mod lanes;
+mod links;
 mod network;
 mod object_store;
 mod process;
@@ -28,6 +29,7 @@ pub use fault::{
     Crash, CrashPoint, Delay, DirectoryFault, DiskFaults, DriverBug, FaultPlan, Moment,
     NetworkFaults, Survivors,
 };
+pub use links::Link;
 pub use network::{ClientSocket, Direction, Route};
 pub use object_store::{ObjectStore, StoreCounts, StoreFaults};
 pub use process::{Exit, PinnedMachine};

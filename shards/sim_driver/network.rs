@@ -12,6 +12,7 @@ use bytes::Bytes;
 use io_api::{CloseReason, FileSlice, IoError, IoErrorKind, IoResult, Part, SocketId};
 
 use crate::fault::{NetworkFaults, occurs};
+use crate::links::Links;
 use crate::queue::Queue;
 use crate::sendfile::{Mark, Pages};
 use crate::storage::Storage;
@@ -189,7 +190,7 @@ pub(crate) struct Network {
     listening: BTreeMap<(usize, u16), Listening>,
     /// The ports of exited processes, and until when each stays bound.
     lingering: BTreeMap<(usize, u16), Instant>,
-    isolated_until: BTreeMap<usize, Instant>,
+    pub(crate) links: Links,
     paused_until: BTreeMap<usize, Instant>,
     delayed_until: BTreeMap<Route, Instant>,
     /// By the node that connects and the node that listens.
@@ -210,7 +211,7 @@ impl Network {
             sockets: BTreeMap::new(),
             listening: BTreeMap::new(),
             lingering: BTreeMap::new(),
-            isolated_until: BTreeMap::new(),
+            links: Links::default(),
             paused_until: BTreeMap::new(),
             delayed_until: BTreeMap::new(),
             rejected_until: BTreeMap::new(),
@@ -473,7 +474,7 @@ impl Network {
 
     /// Delays all packets to and from a node until `until`.
     pub(crate) fn isolate(&mut self, node: usize, until: Instant) {
-        self.isolated_until.insert(node, until);
+        self.links.isolated_until.insert(node, until);
     }
 
     /// Resets the connections from one node to another, and refuses new ones until then.
@@ -503,6 +504,13 @@ impl Network {
     /// Packets sent on `route` from now on arrive no earlier than `until`.
     pub(crate) fn delay_route(&mut self, route: Route, until: Instant) {
         self.delayed_until.insert(route, until);
+    }
+
+    /// The same for the connections that a node has open to this port of any node.
+    pub(crate) fn silence_connections(&mut self, node: usize, port: u16, until: Instant) {
+        let all = self.connections.values_mut();
+        let own = all.filter(|it| it[0].owner.node() == Some(node) && it[1].address.port() == port);
+        own.flatten().for_each(|side| side.last_arrival = side.last_arrival.max(until));
     }
 
     /// The same for one direction of one random connection between two nodes.
@@ -898,10 +906,16 @@ impl Network {
     }
 
     fn arrival_time(&mut self, now: Instant, connection: u64, to: Option<usize>) -> Instant {
-        let at = self.faults.latency.after(now, &mut self.random);
+        let mut at = self.faults.latency.after(now, &mut self.random);
         let sides = self.connections.get(&connection);
+        if let Some(sides) = sides {
+            let nodes = sides.each_ref().map(|side| Self::node_at(side.address.ip()));
+            at = self.links.arrival(at, nodes, sides[1].address.port(), &mut self.random);
+        }
         let nodes = sides.into_iter().flatten().filter_map(|side| side.owner.node()).chain(to);
-        nodes.filter_map(|node| self.isolated_until.get(&node)).fold(at, |at, &until| at.max(until))
+        nodes
+            .filter_map(|node| self.links.isolated_until.get(&node))
+            .fold(at, |at, &until| at.max(until))
     }
 
     fn owner_resumes_at(&self, now: Instant, connection: u64, side: usize) -> Option<Instant> {

@@ -15,6 +15,7 @@ use crate::disk::Disk;
 use crate::fault::{
     Crash, CrashPoint, DirectoryFault, DiskFaults, DriverBug, FaultPlan, Survivors, occurs,
 };
+use crate::links::Link;
 use crate::network::{ClientSocket, Disks, NetEvent, Network, Recipient, Route, ShardAddr};
 use crate::object_store::{ObjectStore, StoreFaults};
 use crate::process::{Exit, Input, PinnedMachine, Process};
@@ -257,6 +258,30 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.pause(node, self.now + duration);
     }
 
+    /// Blocks one core of a running node, as a write to a hung file system does.
+    pub fn block_core(&mut self, node: NodeId, core: usize, duration: Duration) {
+        self.note(format_args!("core {core} of n{node} is blocked for {duration:?}"), &[]);
+        self.process(node).cores[core].busy_until = self.now + duration;
+    }
+
+    /// Sets the quality of a node's link to the other nodes.
+    pub fn set_link(&mut self, node: NodeId, link: Link) {
+        self.note(format_args!("n{node} has {link:?}"), &[]);
+        self.network.links.by_node.insert(node, link);
+    }
+
+    /// A firewall drops all packets of the connections to one port.
+    pub fn block_port(&mut self, node: NodeId, port: u16, duration: Duration) {
+        self.note(format_args!("port {port} of n{node} is blocked for {duration:?}"), &[]);
+        self.network.links.blocked_until.insert((node, port), self.now + duration);
+    }
+
+    /// A firewall forgets the connections that a node has open to `port`. New ones work.
+    pub fn silence_connections(&mut self, node: NodeId, port: u16, duration: Duration) {
+        self.note(format_args!("n{node} loses its flows to port {port} for {duration:?}"), &[]);
+        self.network.silence_connections(node, port, self.now + duration);
+    }
+
     /// Delays the packets of a route, on new connections too.
     pub fn delay_route(&mut self, route: Route, duration: Duration) {
         self.note(format_args!("{route:?} is delayed for {duration:?}"), &[]);
@@ -474,7 +499,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         match item {
             Item::Timer(timer) => self.events.push_back(WorldEvent::Timer(timer)),
             Item::Turn { node, process, core } if self.is_current(node, process) => {
-                match self.network.resumes_at(self.now, node) {
+                let blocked_until = Some(self.process(node).cores[core].busy_until);
+                let blocked_until = blocked_until.filter(|until| *until > self.now);
+                match self.network.resumes_at(self.now, node).or(blocked_until) {
                     Some(at) => self.queue.push(at, Item::Turn { node, process, core }),
                     None => self.turn(node, core),
                 }

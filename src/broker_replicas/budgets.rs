@@ -114,7 +114,7 @@ impl Budgets {
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
             client_usage: NodeUsage::default(),
             replica_fetches: FetchMemory::new(
-                settings,
+                resources.config,
                 resources.data_shards,
                 resources.memory_bytes,
             ),

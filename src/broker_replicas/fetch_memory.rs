@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use base::{Loan, Locked, Map, MemoryWaiter, NodeId, SharedMemory};
-use config::SimpleSettings;
+use config::BrokerConfig;
 
 /// Each pool has this fraction of the size of the request memory, and room for this many responses.
 const POOL_DIVISOR: usize = 32;
@@ -25,6 +25,8 @@ pub(crate) struct FetchMemory {
     free_bytes: usize,
     /// `replica.fetch.max.bytes`.
     partition_bytes: usize,
+    /// False if the operator has set that limit.
+    may_grow: bool,
     /// `replica.fetch.response.max.bytes`.
     response_bytes: usize,
 }
@@ -37,7 +39,8 @@ pub(crate) struct Allowance {
 }
 
 impl FetchMemory {
-    pub(crate) fn new(settings: &SimpleSettings, data_shards: u16, memory_bytes: usize) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, data_shards: u16, memory_bytes: usize) -> Self {
+        let settings = &config.simple;
         let [partition_bytes, response_bytes] =
             [settings.replica_fetch_max_bytes, settings.replica_fetch_response_max_bytes]
                 .map(|bytes| usize::try_from(bytes).unwrap_or(0).max(1));
@@ -49,6 +52,7 @@ impl FetchMemory {
             reserves: Arc::default(),
             free_bytes: even_bytes.max(partition_bytes).min(response_bytes),
             partition_bytes,
+            may_grow: !config.is_set("replica.fetch.max.bytes"),
             response_bytes,
         }
     }
@@ -77,9 +81,12 @@ impl FetchMemory {
         self.reserves.with(|reserves| reserves.entry(leader).or_insert_with(new).waiter())
     }
 
-    /// The largest response for this many partitions.
-    pub(crate) fn bytes_for(&self, partitions: usize) -> usize {
-        self.partition_bytes.saturating_mul(partitions).min(self.response_bytes)
+    /// The limits of a response and of each of its partitions. Like the window of a stream they
+    /// grow with the recent responses, or a distant follower could keep up but never catch up.
+    pub(crate) fn for_catch_up(&self, partitions: usize, recent_bytes: usize) -> (usize, usize) {
+        let grown = (2 * recent_bytes).min(self.response_bytes) * usize::from(self.may_grow);
+        let bytes = self.partition_bytes.saturating_mul(partitions).min(self.response_bytes);
+        (bytes.max(grown), self.partition_bytes.max(grown))
     }
 }
 
@@ -93,7 +100,7 @@ mod tests {
     #[test]
     fn in_sync_fetches_grow_with_their_responses_within_the_pool() {
         let config = &Fixture::new("").setup.config;
-        let memory = FetchMemory::new(&config.simple, 63, 0);
+        let memory = FetchMemory::new(config, 63, 0);
         let _catching_up = memory.catch_up.charge(usize::MAX / 2);
         let recent = [0, MIB, 9 * MIB, 9 * MIB, 9 * MIB, 9 * MIB, 9 * MIB, 9 * MIB];
         let allowances = recent.map(|bytes| memory.for_in_sync(bytes));

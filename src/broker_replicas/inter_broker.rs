@@ -70,6 +70,10 @@ impl Channel {
         Self::Repair,
     ];
 
+    fn is_fetcher(self) -> bool {
+        matches!(self, Self::Fetcher | Self::CatchUp)
+    }
+
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
@@ -308,14 +312,54 @@ impl InterBrokerClient {
         self.peers.retain(|it| (it.channel, it.broker) != (channel, broker), cx.effects);
     }
 
+    /// See [`Peers::silence`].
+    pub(crate) fn silence(
+        &mut self,
+        now: Instant,
+        channel: Channel,
+        broker: NodeId,
+    ) -> Option<Duration> {
+        self.peers.silence(now, Connection { channel, broker, index: 0 })
+    }
+
+    /// See [`Peers::replace_silent`].
+    pub(crate) fn replace_silent(
+        &mut self,
+        cx: &mut Context<'_>,
+        channel: Channel,
+        broker: NodeId,
+    ) {
+        self.peers.replace_silent(
+            cx.now.mono,
+            Connection { channel, broker, index: 0 },
+            cx.effects,
+        );
+    }
+
+    /// Fails the coordinator requests that a demoted broker keeps waiting, so that they reach the
+    /// new leaders. Call it periodically.
+    pub fn abandon_demoted(&mut self, cx: &mut Context<'_>, wait_max: Duration) {
+        let demoted =
+            cx.image.into_iter().flat_map(|it| it.demotions()).filter(|it| it.is_enforced);
+        for broker in demoted.map(|it| it.broker) {
+            for channel in Channel::ALL.into_iter().filter(|it| !it.is_fetcher()) {
+                for index in 0..channel.connections_max() {
+                    let connection = Connection { channel, broker, index };
+                    if self.peers.silence(cx.now.mono, connection) >= Some(wait_max) {
+                        self.peers.forget(connection, cx.effects);
+                    }
+                }
+            }
+        }
+    }
+
     /// Fails the coordinator requests to fenced brokers, so that they reach the new leaders without
     /// waiting for a timeout.
     pub fn on_metadata(&mut self, cx: &mut Context<'_>) {
         self.peers.expire_addresses();
         let Some(image) = cx.image else { return };
         let is_alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
-        let is_fetcher = |channel| matches!(channel, Channel::Fetcher | Channel::CatchUp);
-        self.peers.retain(|it| is_fetcher(it.channel) || is_alive(it.broker), cx.effects);
+        self.peers.retain(|it| it.channel.is_fetcher() || is_alive(it.broker), cx.effects);
     }
 
     /// Closes every connection and fails every request, including later ones.

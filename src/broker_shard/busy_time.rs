@@ -25,6 +25,7 @@ pub(crate) struct BusyTime {
     /// The load in a period that has ended, until it is attributed.
     due: Option<f32>,
     was_busy: bool,
+    is_saturated: bool,
     pub(crate) load: ShardLoad,
 }
 
@@ -37,10 +38,16 @@ impl BusyTime {
         };
         if now >= self.period.0 + PERIOD {
             let busy = since(std::mem::replace(&mut self.period, (now, total)));
+            self.is_saturated = busy >= SATURATED;
             let was_busy = std::mem::replace(&mut self.was_busy, busy > IDLE_MAX);
             self.due = (was_busy || self.was_busy).then_some(busy);
         }
         since(std::mem::replace(&mut self.sample, (now, total)))
+    }
+
+    /// Whether the core had no idle time in the last period.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.is_saturated
     }
 
     pub(crate) fn is_due(&self) -> bool {

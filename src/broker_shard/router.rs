@@ -3,6 +3,7 @@
 //! The components own the state and make the decisions. This file fixes the order in which they
 //! run within a step and at the end of a turn, and each module routes one kind of input.
 
+mod health;
 mod images;
 mod lifecycle;
 mod messages;
@@ -76,6 +77,7 @@ pub(super) struct Router {
     log_dirs: LogDirs,
     log_dir_manager: LogDirManager,
     busy_time: BusyTime,
+    pub(super) checks: health::Checks,
     balancer: ShardBalancer,
     mover: ShardMover,
     scheduler: PeriodicTasks,
@@ -118,6 +120,7 @@ impl Router {
             log_dirs: LogDirs::new(setup),
             log_dir_manager: LogDirManager::new(setup, random.fork("strays")),
             busy_time: BusyTime::default(),
+            checks: health::Checks::default(),
             balancer: ShardBalancer::new(if setup.is_primary() { setup.data_shards } else { 0 }),
             mover: ShardMover::default(),
             scheduler: PeriodicTasks::default(),

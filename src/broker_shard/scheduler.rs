@@ -46,7 +46,7 @@ impl PeriodicTasks {
             self.reschedule(now, settings, task);
         }
         let mut delay_ms = settings.log_initial_task_delay_ms;
-        if !config.settings().originals().contains_key("log.initial.task.delay.ms") {
+        if !config.is_set("log.initial.task.delay.ms") {
             delay_ms = delay_ms.min(settings.log_retention_check_interval_ms);
         }
         self.timers.set(now + millis(delay_ms), Retention);

@@ -98,6 +98,11 @@ impl Machine for Shard {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        match &event {
+            Event::Sent { bytes, .. } => self.router.checks.traffic_bytes += bytes,
+            Event::Received { bytes, .. } => self.router.checks.traffic_bytes += bytes.len() as u64,
+            _ => {}
+        }
         match event {
             Event::Sent { socket, bytes }
                 if !self.router.handlers.sent(now.mono, socket, bytes) => {}

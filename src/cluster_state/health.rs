@@ -103,6 +103,8 @@ pub struct Nodes {
     pub quorum: QuorumHealth,
     /// The nodes whose clocks disagree with the others, and the milliseconds that each is ahead.
     pub clock_skews: SortedMap<i32, i64>,
+    /// The controller's sentence about each broker that it finds unhealthy.
+    pub unhealthy: Vec<String>,
 }
 
 /// The kinds of problems. The most urgent are ordered first.
@@ -112,6 +114,7 @@ enum Kind {
     Offline,
     UnderMinIsr,
     FullLeader,
+    UnhealthyBroker,
     UnreachableBroker,
     OfflineDirectory,
     FullDirectory,
@@ -240,6 +243,7 @@ impl Nodes {
     fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut add = |kind, message| problems.push(Problem { kind, message });
+        self.unhealthy.iter().for_each(|it| add(Kind::UnhealthyBroker, it.clone()));
         match &self.quorum {
             QuorumHealth::Led(lagging) => {
                 for id in lagging {
@@ -317,6 +321,7 @@ impl Assessment {
             Kind::Offline => "Offline partitions".to_owned(),
             Kind::UnderMinIsr => "Below min ISR".to_owned(),
             Kind::FullLeader => "Writes refused".to_owned(),
+            Kind::UnhealthyBroker => format!("{count} unhealthy"),
             Kind::UnreachableBroker => format!("{count} unreachable"),
             Kind::OfflineDirectory => "Log directory offline".to_owned(),
             Kind::FullDirectory => "Log directory full".to_owned(),

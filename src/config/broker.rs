@@ -134,6 +134,7 @@ simple_settings! {
     corelane_cold_read_min_rate: i64 = "corelane.cold.read.min.rate",
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_cpu_list: Option<String> = "corelane.cpu.list",
+    corelane_demotion_mode: Option<String> = "corelane.demotion.mode",
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
     corelane_io_backend: Option<String> = "corelane.io.backend",
     corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
@@ -473,6 +474,11 @@ impl BrokerConfig {
     /// Every key with its value.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Whether the operator has set the key, even to its default.
+    pub fn is_set(&self, key: &str) -> bool {
+        self.settings.originals().contains_key(key)
     }
 
     /// `listener.name.LISTENER.KEY`, or else `KEY`, as it was written. Defaults do not apply.

@@ -113,9 +113,7 @@ fn settings(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> Tl
     let pair = |key: &str| Some((key.to_owned(), config.listener_setting(name, key)?.to_owned()));
     let mut properties: SortedMap<_, _> = keys.filter_map(pair).collect::<SortedMap<_, _>>();
     // KIP-684: only the listener's own setting turns on client certificates with SASL.
-    if protocol.uses_sasl()
-        && !config.settings().originals().contains_key(&prefixed(name, CLIENT_AUTH))
-    {
+    if protocol.uses_sasl() && !config.is_set(&prefixed(name, CLIENT_AUTH)) {
         properties.remove(CLIENT_AUTH);
     }
     let identifies_clients = !protocol.uses_sasl();

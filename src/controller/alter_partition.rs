@@ -160,7 +160,11 @@ fn hand_over(
     if request.partition_epoch != partition.partition_epoch || partition.leader != from {
         return Err(ErrorCode::INVALID_UPDATE_VERSION);
     }
-    if !partition.isr.contains(&to) || !image.broker(to).is_some_and(|it| it.is_active()) {
+    // A demoted successor would hand the partition straight back.
+    if !partition.isr.contains(&to)
+        || !image.broker(to).is_some_and(|it| it.is_active())
+        || image.election_rank(to, partition) > image.election_rank(from, partition)
+    {
         return Err(ErrorCode::INELIGIBLE_REPLICA);
     }
     let record = PartitionChangeRecord {

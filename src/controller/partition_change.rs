@@ -16,8 +16,11 @@ pub(crate) enum Election {
     /// Keeps a valid leader, and otherwise elects from the ISR. A sole replica is also elected if
     /// it is in the ELR or the last known leader.
     Online,
-    /// Elects the first replica if it is a clean candidate; otherwise like `Online`.
+    /// Elects the first replica if it is a clean candidate and not demoted; otherwise like
+    /// `Online`.
     Preferred,
+    /// Like `Preferred`, for this replica.
+    Successor(NodeId),
     /// Like `Online`, but elects a sole replica in any case.
     Unclean,
     /// Elects the replica that [`OfflinePartitions`](crate::OfflinePartitions) has chosen. No other
@@ -323,15 +326,21 @@ impl<'a> PartitionChange<'a> {
             return (NodeId::NONE, false);
         }
         let is_clean_candidate = |replica| self.isr.contains(&replica) && self.can_lead(replica);
-        let mut replicas = self.assignment.replicas.iter().copied();
-        let preferred = replicas.clone().next().filter(|replica| is_clean_candidate(*replica));
-        if let (Election::Preferred, Some(preferred)) = (self.election, preferred) {
-            return (preferred, false);
+        let replicas = self.assignment.replicas.iter().copied();
+        let rank = |replica: &NodeId| self.image.election_rank(*replica, partition);
+        let wanted = match self.election {
+            Election::Preferred => replicas.clone().next().filter(|it| rank(it) == 0),
+            Election::Successor(successor) => Some(successor),
+            _ => None,
+        };
+        if let Some(wanted) = wanted.filter(|it| is_clean_candidate(*it)) {
+            return (wanted, false);
         }
         if is_clean_candidate(partition.leader) {
             return (partition.leader, false);
         }
-        (replicas.find(|replica| is_clean_candidate(*replica)).unwrap_or(NodeId::NONE), false)
+        let best = replicas.filter(|replica| is_clean_candidate(*replica)).min_by_key(rank);
+        (best.unwrap_or(NodeId::NONE), false)
     }
 }
 

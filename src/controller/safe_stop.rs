@@ -21,6 +21,7 @@ use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 
 pub use self::guard::PermittedStops;
 use self::impact::{Absence, Survivors, has_online_replica};
+pub(crate) use self::impact::{default_min_isr, topic_min_isr};
 pub use self::permissions::PERMISSIONS_RESOURCE;
 use self::permissions::{LIFETIME, Permissions, Process};
 use crate::{ApiError, Params, Proposal, Sessions};
@@ -173,8 +174,12 @@ impl SafeStops {
         };
         let brokers = || view.image.brokers().keys().copied();
         let running = brokers().filter(|it| view.broker_heard_at(*it).is_some());
+        let as_broker = |id| match presence(id, view.broker_heard_at(id)) {
+            (_, Ok(())) if view.image.demotion(id).is_some() => (id, Err(Absence::Demoted)),
+            other => other,
+        };
         Survivors {
-            brokers: brokers().map(|it| presence(it, view.broker_heard_at(it))).collect(),
+            brokers: brokers().map(as_broker).collect(),
             voters: view
                 .voters
                 .iter()

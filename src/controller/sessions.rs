@@ -93,13 +93,14 @@ impl Sessions {
         }
     }
 
-    /// Whether all active brokers with a session have reached this broker's shutdown offset.
+    /// Whether all healthy brokers with a session have reached this broker's shutdown offset.
     pub(crate) fn may_shut_down(&self, image: &Image, broker: NodeId) -> bool {
         let session = self.by_broker.get(&broker);
         let Some(offset) = session.and_then(|session| session.shutdown_offset) else {
             return false;
         };
-        let active = image.alive_brokers().filter(|broker| broker.is_active());
+        let active =
+            image.alive_brokers().filter(|it| it.is_active() && image.demotion(it.id).is_none());
         let mut known = active.filter_map(|broker| self.by_broker.get(&broker.id));
         known.all(|session| session.metadata_offset >= offset)
     }

@@ -1,9 +1,12 @@
 //! The cluster at one offset of the metadata log.
 
+mod demoted;
+
 use std::sync::Arc;
 
 use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
 
+use self::demoted::Demotions;
 use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
 use crate::removed_topics::RemovedTopics;
@@ -47,6 +50,8 @@ pub struct Image {
     pub(crate) configs: SharedMap<Resource, Arc<Configs>>,
     /// The number of applications' topics whose own `flush.messages` is 1.
     pub(crate) synced_topics: usize,
+    /// Derived from `configs`.
+    pub(crate) demotions: Arc<Demotions>,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
     pub(crate) credentials: SharedMap<ScramUser, Arc<ScramCredential>>,

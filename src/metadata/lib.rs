@@ -9,6 +9,7 @@
 mod api_versions;
 mod cluster;
 mod configs;
+mod demotions;
 mod describe;
 mod features;
 mod image;
@@ -30,6 +31,7 @@ mod tests;
 pub use api_versions::{Responder, api_versions};
 pub use cluster::{Broker, Controller, Endpoint, FeatureRanges, SecurityProtocol, VersionRange};
 pub use configs::{Configs, Resource, ResourceType};
+pub use demotions::{Cause, DEMOTED_DIRECTORIES_MAX, DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion};
 pub use features::{
     FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_features,
 };

@@ -329,6 +329,7 @@ impl Image {
             None => changed.remove(&*record.name),
         };
         self.synced_topics += synced_topics::count(&resource, &configs);
+        self.update_demotions(&resource, &configs);
         if configs.is_empty() {
             self.configs.remove(&resource);
         } else {

@@ -1,6 +1,7 @@
 //! A client for requests to other nodes: one connection per peer, opened on demand.
 
 mod misdirection;
+mod silence;
 mod streams;
 
 use std::collections::VecDeque;
@@ -228,6 +229,9 @@ struct Peer<T> {
     /// Consecutive connection failures.
     failures: u32,
     misdirection: Misdirection,
+    silence: silence::Silence,
+    /// The requests of a stream that wait for the end of a re-authentication.
+    held: Vec<Part>,
     unsent: VecDeque<Unsent<T>>,
     sent: VecDeque<Sent<T>>,
 }
@@ -352,6 +356,8 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
             next_correlation: 0,
             failures: 0,
             misdirection: Misdirection::default(),
+            silence: Default::default(),
+            held: Vec::new(),
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
         };
@@ -553,6 +559,9 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
         let Some(&peer) = self.sockets.get(&socket) else { return false };
         let mut known = self.peers.get_mut(&peer).expect("a socket belongs to a peer");
         known.frames.push(bytes);
+        if matches!(known.link, Link::Open { .. }) {
+            known.silence.heard_at = now;
+        }
         loop {
             let is_fetch = known.sent.front().is_some_and(|sent| sent.api_key == ApiKey::Fetch);
             let limit = if is_fetch { i32::MAX } else { RESPONSE_BYTES_MAX };
@@ -654,11 +663,7 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
                 }
             }
             Link::Connecting { .. } | Link::Handshaking { .. } | Link::Authenticating { .. } => {}
-            // Responses of a stream may arrive at any time, so its connection cannot log in again.
-            Link::Open { .. }
-                if known.misdirection.is_detected()
-                    || (needs_login && known.sent.iter().any(|sent| sent.stream.is_some())) =>
-            {
+            Link::Open { .. } if known.misdirection.is_detected() => {
                 if known.sent.iter().all(|sent| sent.stream.is_some()) {
                     let unsent = std::mem::take(&mut known.unsent);
                     self.disconnect(peer, PeerError::Disconnected, effects);
@@ -667,7 +672,7 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
                 }
             }
             Link::Open { socket } if needs_login => {
-                if known.sent.is_empty() && !known.unsent.is_empty() {
+                if known.sent.iter().all(|it| it.stream.is_some()) && !known.unsent.is_empty() {
                     let deadline = now + self.settings.connect_timeout;
                     known.link = Link::Authenticating { socket, deadline, poll_at: Some(now) };
                 }
@@ -698,7 +703,10 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
         effects: &mut Effects<M>,
     ) -> Result<(), String> {
         let known = self.peers.get_mut(&peer).expect("the peer is known");
-        if let Link::Authenticating { poll_at: None, .. } = known.link {
+        // The last responses of a stream can precede those of a re-authentication.
+        if let Link::Authenticating { poll_at: None, .. } = known.link
+            && (known.sent.is_empty() || ClientLogin::is_response(&frame))
+        {
             return self.advance_login(now, peer, Some(frame), effects);
         }
         let mut body = Reader::new(frame);
@@ -753,6 +761,10 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
                     session_lifetime.map(|lifetime| now + lifetime / 100 * SESSION_USED_PERCENT);
                 (known.link, known.login) = (Link::Open { socket }, None);
                 known.failures = 0;
+                if !known.held.is_empty() {
+                    let parts = std::mem::take(&mut known.held);
+                    effects.socket(SocketEffect::Send { socket, parts });
+                }
             }
         }
         Ok(())
@@ -817,7 +829,7 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
                 effects.socket(SocketEffect::Close { socket, flush: false });
             }
         }
-        (known.frames, known.misdirection) = Default::default();
+        (known.frames, known.misdirection, known.held) = Default::default();
         (known.login, known.reauthenticate_at) = (None, None);
         let sent = std::mem::take(&mut known.sent).into_iter().map(|sent| sent.token);
         let unsent = std::mem::take(&mut known.unsent).into_iter().map(|unsent| unsent.token);

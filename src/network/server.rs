@@ -4,6 +4,7 @@
 //! answers each with [`Server::respond`]. `S` is the machine's own state of a pending request.
 
 mod brokers;
+mod dismissal;
 mod open_ended;
 mod reporting;
 #[cfg(test)]

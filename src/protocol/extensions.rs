@@ -23,6 +23,8 @@ pub const HANDOVER_TAG: u32 = 10_007;
 pub const VERIFY_TAG: u32 = 10_008;
 /// In a Fetch of the metadata log, the nodes compare their wall clocks.
 pub const CLOCK_TAG: u32 = 10_009;
+/// In BrokerHeartbeat, a broker reports on its own health and on that of its peers.
+pub const HEALTH_TAG: u32 = 10_010;
 /// On a partition of DescribeLogDirs, a leader reports its remote size and its copy lag.
 pub const COPY_STATUS_TAG: u32 = 10_405;
 /// On a directory of DescribeLogDirs, a broker reports that the directory is full.
@@ -33,6 +35,8 @@ pub const TRAFFIC_TAG: u32 = 10_407;
 pub const DAMAGE_TAG: u32 = 10_408;
 /// In a DescribeQuorum response, the controller lists the nodes whose clocks disagree.
 pub const CLOCK_SKEWS_TAG: u32 = 10_410;
+/// In DescribeQuorum, a client asks for the brokers that the controller finds unhealthy.
+pub const DEMOTIONS_TAG: u32 = 10_411;
 
 #[cfg(test)]
 mod tests {
@@ -50,11 +54,13 @@ mod tests {
         (HANDOVER_TAG, 10_007),
         (VERIFY_TAG, 10_008),
         (CLOCK_TAG, 10_009),
+        (HEALTH_TAG, 10_010),
         (COPY_STATUS_TAG, 10_405),
         (FULL_DIRECTORY_TAG, 10_406),
         (TRAFFIC_TAG, 10_407),
         (DAMAGE_TAG, 10_408),
         (CLOCK_SKEWS_TAG, 10_410),
+        (DEMOTIONS_TAG, 10_411),
     ];
 
     #[test]

@@ -16,6 +16,7 @@ mod error_code;
 pub mod extensions;
 mod families;
 mod frame;
+pub mod health;
 mod messages;
 mod metadata;
 pub mod repair;

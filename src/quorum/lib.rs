@@ -15,6 +15,7 @@ mod envelope;
 mod exit_detector;
 pub mod format;
 mod handlers;
+mod health;
 mod listeners;
 mod metadata_log;
 mod params;

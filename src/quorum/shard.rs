@@ -20,6 +20,7 @@ use crate::channel::queue::RequestQueue;
 use crate::channel::registration::ControllerRegistration;
 use crate::exit_detector::ExitDetector;
 use crate::handlers::{self, Destination, Handlers};
+use crate::health::{HealthMonitor, ListenerProbes, Situation};
 use crate::listeners::Listeners;
 use crate::params::{QuorumParams, allows_tiering};
 use crate::publisher::Publisher;
@@ -43,6 +44,7 @@ pub struct Quorum {
     queue: RequestQueue,
     broker: BrokerLifecycle,
     disk_usage: DiskUsage,
+    health: HealthMonitor,
     registration: ControllerRegistration,
     publisher: Publisher,
     tls: TlsReloader,
@@ -88,6 +90,7 @@ impl Machine for Quorum {
         let now = self.driver.observe_clock(own);
         self.poll_exits(now, effects);
         self.poll_disk_usage(now, effects);
+        let next_check = self.poll_health(now.mono, effects);
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
         if self.publisher.track_election(self.driver.raft()) {
@@ -113,6 +116,7 @@ impl Machine for Quorum {
             self.registration.next_timer(now.mono),
             self.active.as_ref().and_then(|it| it.next_timer(&self.driver)),
             self.disk_usage.next_timer(),
+            next_check,
             self.broker.log_reporter().next_timer(),
             self.broker.next_timer(self.is_controller_available()),
             self.queue.end_of_turn(now.mono, self.awaits_commit()),
@@ -137,6 +141,7 @@ impl Quorum {
             queue: RequestQueue::new(params.tuning),
             broker: BrokerLifecycle::new(&params, Uuid::random(&mut random)),
             disk_usage: DiskUsage::new(&params),
+            health: HealthMonitor::new(&params),
             registration: ControllerRegistration::new(&params.config, Uuid::random(&mut random)),
             handlers: Handlers::new(&params, random),
             publisher: Publisher::new(&params),
@@ -193,6 +198,9 @@ impl Quorum {
             Event::Connected { token, result } if ExitDetector::is_probe(token) => {
                 self.exits.on_probed(now.mono, token, result, effects);
             }
+            Event::Connected { token, result } if ListenerProbes::owns(token) => {
+                self.health.probes().on_connected(token, &result, effects);
+            }
             Event::Connected { token, result } => {
                 self.peers.on_connected(now.mono, token, result, effects);
             }
@@ -238,6 +246,7 @@ impl Quorum {
             Message::Reply { body: Reply::LogReports(reports), .. } => {
                 self.broker.log_reporter().on_reply(shard, *reports);
             }
+            Message::Reply { body: Reply::Health(it), .. } => self.health.on_reply(shard, *it),
             Message::Reply { body: Reply::MoveReplicas(_), .. } => {}
             other => base::unexpected(&other),
         }
@@ -435,7 +444,12 @@ impl Quorum {
                     self.on_controller_response(now, purpose, response, effects);
                 }
                 PeerUpdate::HeartbeatConnectionLost => self.broker.on_disconnected(now.mono),
-                PeerUpdate::ConnectionRefused(node) => self.driver.on_connection_refused(now, node),
+                PeerUpdate::ConnectionRefused(peer) => {
+                    self.health.on_controller_refused(now.mono);
+                    if let raft::Peer::Node(node) = peer {
+                        self.driver.on_connection_refused(now, node);
+                    }
+                }
             }
         }
     }
@@ -600,6 +614,18 @@ impl Quorum {
         if let Some(page) = self.disk_usage.poll(now.mono) {
             self.broker.send_page(page);
         }
+    }
+
+    /// Returns when it is due again.
+    fn poll_health(&mut self, now: Instant, effects: &mut Effects<Message>) -> Option<Instant> {
+        let (image, (mode, heard_at)) = self.publisher.image().zip(self.broker.demotion_mode())?;
+        // The active controller applies records before they are written.
+        let waiting_since = self.driver.waiting_since().filter(|_| !self.is_active());
+        let situation = Situation { image, mode, heard_at, waiting_since };
+        if let Some(report) = self.health.poll(now, situation, effects) {
+            self.broker.set_health(now, report);
+        }
+        Some(self.health.next_timer())
     }
 
     fn stalls_at(&self) -> Option<Instant> {

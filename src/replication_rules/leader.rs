@@ -12,6 +12,8 @@
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
 use metadata::{Image, Partition};
 
+use crate::stopwatch::{Reading, Stopwatch};
+
 /// Sent by a follower that reports no broker epoch. Matches any epoch.
 const NO_BROKER_EPOCH: i64 = -1;
 
@@ -23,6 +25,13 @@ const FETCH_SILENCE_MAX: Duration = Duration::from_secs(5);
 pub fn is_isr_eligible(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
     let broker = image.broker(node).filter(|broker| broker.is_active());
     broker.is_some_and(|broker| broker_epoch == NO_BROKER_EPOCH || broker.epoch == broker_epoch)
+}
+
+/// Whether a follower stays outside the ISR because it is demoted, and the partition is writable
+/// and redundant without it.
+pub fn is_kept_out(image: &Image, partition: &Partition, node: NodeId, isr_min: usize) -> bool {
+    let is_healthy = |id: &&NodeId| image.replica_demotion(**id, partition).is_none();
+    !is_healthy(&&node) && partition.isr.iter().filter(is_healthy).count() >= isr_min.max(2)
 }
 
 /// The state that a follower reports in a Fetch.
@@ -84,11 +93,13 @@ struct Follower {
     leader_end: Offset,
     /// When the follower last had the leader's whole log. Reset when it leaves the ISR or restarts.
     caught_up_at: Option<Instant>,
+    stopwatch: Stopwatch,
 }
 
 impl Follower {
-    fn new(caught_up_at: Option<Instant>) -> Self {
+    fn new(now: Instant, caught_up_at: Option<Instant>) -> Self {
         Self {
+            stopwatch: Stopwatch::new(now),
             end: Offset(-1),
             log_start: Offset(-1),
             broker_epoch: NO_BROKER_EPOCH,
@@ -210,7 +221,7 @@ impl Leader {
         for node in partition.replicas.iter().filter(|node| **node != self.node) {
             let caught_up_at = partition.isr.contains(node).then_some(now);
             if !self.has_follower(*node) {
-                self.followers.0.push((*node, Follower::new(caught_up_at)));
+                self.followers.0.push((*node, Follower::new(now, caught_up_at)));
             }
         }
         self.debug_assert_isr();
@@ -326,14 +337,11 @@ impl Leader {
             (now, leader_end)
         };
         let has_regressed = fetch.offset < follower.end || fetch.log_start < follower.log_start;
-        *follower = Follower {
-            end: fetch.offset,
-            log_start: fetch.log_start,
-            broker_epoch: fetch.broker_epoch,
-            fetched_at,
-            leader_end,
-            caught_up_at: caught_up_at.max(follower.caught_up_at),
-        };
+        (follower.end, follower.log_start) = (fetch.offset, fetch.log_start);
+        (follower.fetched_at, follower.leader_end) = (fetched_at, leader_end);
+        follower.broker_epoch = fetch.broker_epoch;
+        follower.caught_up_at = caught_up_at.max(follower.caught_up_at);
+        follower.stopwatch.on_fetch(now, fetch.offset);
         Ok(has_regressed)
     }
 
@@ -553,6 +561,35 @@ impl Leader {
             IsrChangeError::Outdated => {}
             IsrChangeError::Unknown => pending.is_sent = false,
         }
+    }
+}
+
+/// Acknowledgement times.
+impl Leader {
+    /// Times the followers' acknowledgement of the records below `end`, which were just written.
+    pub fn time_write(&mut self, now: Instant, end: Offset) {
+        for (_, follower) in self.followers.0.iter_mut().filter(|it| it.1.end < end) {
+            follower.stopwatch.on_write(now, end);
+        }
+    }
+
+    /// The latest time of the fastest in-sync follower.
+    pub fn fastest_ack(&self, now: Instant) -> Option<Duration> {
+        let members = self.followers.iter().filter(|it| self.is_in_isr(*it.0));
+        members.map(|(_, follower)| follower.stopwatch.latest(now)).min()
+    }
+
+    /// Takes the new readings, each with whether its follower is in the ISR and has fetched.
+    pub fn read_stopwatches(
+        &mut self,
+        now: Instant,
+        end: Offset,
+    ) -> impl Iterator<Item = (NodeId, bool, Reading)> {
+        let isr = &self.isr;
+        self.followers.0.iter_mut().filter_map(move |(node, it)| {
+            let reading = it.stopwatch.read(now, (it.end < end).then_some(end))?;
+            Some((*node, isr.contains(node) && it.end >= Offset(0), reading))
+        })
     }
 }
 

@@ -9,12 +9,14 @@
 mod follower;
 mod leader;
 mod selector;
+mod stopwatch;
 
 pub use follower::{EpochEnd, OutOfRangeAction, out_of_range_action, truncation_offset};
 pub use leader::{
-    FollowerFetch, InvalidFollower, IsrChange, IsrChangeError, Leader, is_isr_eligible,
+    FollowerFetch, InvalidFollower, IsrChange, IsrChangeError, Leader, is_isr_eligible, is_kept_out,
 };
 pub use selector::preferred_read_replica;
+pub use stopwatch::Reading;
 
 #[cfg(test)]
 mod tests {

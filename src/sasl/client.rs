@@ -41,6 +41,11 @@ pub enum LoginStep {
 }
 
 impl ClientLogin {
+    /// Whether a frame has the correlation id of login requests.
+    pub fn is_response(frame: &[u8]) -> bool {
+        frame.starts_with(&CORRELATION_ID.to_be_bytes())
+    }
+
     /// A login to the server on `host`.
     pub fn new(mechanism: &dyn ClientMechanism, host: &str, client_id: Str) -> Self {
         let (mechanism, exchange) = (mechanism.name(), mechanism.start(host));

@@ -23,7 +23,7 @@ pub(crate) fn backend(config: &BrokerConfig) -> Option<Backend> {
 /// size turns off the kernel's autotuning, and caps a connection at a buffer per round trip.
 pub(crate) fn socket_buffers(config: &BrokerConfig) -> SocketBuffers {
     let size = |key: &str, bytes: i32| {
-        if bytes == KERNEL_DEFAULT || !config.settings().originals().contains_key(key) {
+        if bytes == KERNEL_DEFAULT || !config.is_set(key) {
             return None;
         }
         let size = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);

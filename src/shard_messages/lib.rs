@@ -8,6 +8,7 @@
 //! Deliberately absent: the handling of the messages, which is in `broker_shard` and `quorum`.
 
 mod connections;
+mod health;
 mod listener;
 mod message;
 mod partition;
@@ -25,6 +26,7 @@ mod share;
 pub mod typed;
 
 pub use connections::ConnectionNotice;
+pub use health::{HealthCheck, ShardHealth};
 pub use listener::ListenerSetup;
 pub use message::{
     CheckpointReport, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog, GroupSpares,

@@ -135,6 +135,8 @@ pub enum Request {
     LogSizes,
     /// Reports on the logs of partitions that have no leader in these leader epochs.
     LogReports(Vec<(PartitionKey, LeaderEpoch)>),
+    /// From the quorum shard: the measurements for a health report.
+    Health(Box<crate::HealthCheck>),
     /// The traffic of the shard during the last minutes.
     RecentTraffic,
     /// Keep replicas in other log directories.
@@ -211,6 +213,8 @@ pub enum Reply {
     LogSizes(Vec<LogSize>),
     /// The reports.
     LogReports(Box<LogReports>),
+    /// The measurements.
+    Health(Box<crate::ShardHealth>),
     /// The samples, oldest first.
     RecentTraffic(Vec<telemetry::TrafficSample>),
     /// The results for the replicas that the replying shard owns, by index in the request.

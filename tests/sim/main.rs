@@ -63,6 +63,12 @@ struct Arguments {
     /// Run clusters in which one broker has a bad disk, clock or kernel.
     #[arg(long, group = "workload")]
     damage: bool,
+    /// Run clusters in which one broker is sick, with a bound on each write's wait.
+    #[arg(long, group = "workload")]
+    degraded: bool,
+    /// Run the same clusters under loads and distances that must get nobody demoted.
+    #[arg(long, group = "workload")]
+    healthy: bool,
     /// With --damage, run only the seeds with these kinds [default: all].
     #[arg(long, value_delimiter = ',', requires = "damage", conflicts_with = "seed")]
     kind: Vec<Damage>,
@@ -102,6 +108,10 @@ impl Arguments {
             Some(Focus::Restarts)
         } else if self.damage {
             Some(Focus::Damage)
+        } else if self.degraded {
+            Some(Focus::Degraded)
+        } else if self.healthy {
+            Some(Focus::Healthy)
         } else if self.tiering {
             Some(Focus::Tiering)
         } else {
@@ -262,6 +272,8 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Balance) => " --balance",
         Some(Focus::Restarts) => " --restarts",
         Some(Focus::Damage) => " --damage",
+        Some(Focus::Degraded) => " --degraded",
+        Some(Focus::Healthy) => " --healthy",
         Some(_) => " --cluster",
         None => "",
     };

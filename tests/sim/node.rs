@@ -22,6 +22,8 @@ use crate::shard_moves::{LatestView, Proposer};
 pub const PORT: u16 = 9092;
 /// The port of a controller's listener.
 pub const CONTROLLER_PORT: u16 = 9093;
+/// The port of the listener `PEERS`, which a broker has if that is its inter-broker listener.
+pub const PEER_PORT: u16 = 9094;
 /// The first log directory, which has the metadata log as well.
 pub const FIRST_DIRECTORY: &str = "/data";
 /// The second log directory of a node that has one.
@@ -135,8 +137,11 @@ impl RealNode {
         let broker = is_broker.then(|| ("broker", format!("PLAINTEXT://{}", address(index, PORT))));
         let controller = is_controller
             .then(|| ("controller", format!("CONTROLLER://{}", address(index, CONTROLLER_PORT))));
-        let (roles, listeners): (Vec<_>, Vec<_>) = broker.into_iter().chain(controller).unzip();
+        let (roles, mut listeners): (Vec<_>, Vec<_>) = broker.into_iter().chain(controller).unzip();
         let settings: Vec<_> = settings.into_iter().collect();
+        if is_broker && settings.contains(&("inter.broker.listener.name", "PEERS".to_owned())) {
+            listeners.push(format!("PEERS://{}", address(index, PEER_PORT)));
+        }
         let has_alias = settings.iter().any(|(key, _)| *key == "broker.id");
         let defaults = [
             ("process.roles", roles.join(",")),
@@ -251,7 +256,7 @@ impl Node for RealNode {
             metadata_directory: log_directories[0].path.clone(),
             metadata_directory_id: log_directories[0].id,
             log_directories,
-            listeners: setup(PORT),
+            listeners: [setup(PORT), setup(PEER_PORT)].concat().into(),
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
             memory_bytes: self.limits.memory_bytes,

@@ -67,6 +67,8 @@ pub enum PlantedFault {
     StopReservesNoTurn,
     /// A replica is elected while the only complete one is absent, without a request for that.
     ElectsWithoutEvidence,
+    /// The controller only reports a sick broker.
+    NeverDemotes,
 }
 
 impl PlantedFault {

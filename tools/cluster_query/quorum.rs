@@ -11,6 +11,7 @@ use cluster_state::VOTER_LAG_MS_MAX;
 use protocol::DescribeQuorumResponse;
 use protocol::clocks::ClockSkew;
 use protocol::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use protocol::health::UnhealthyBrokers;
 
 /// How long a voter may take to catch up. An idle one fetches twice a second.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
@@ -27,12 +28,16 @@ pub struct Quorum {
     pub lagging: Vec<i32>,
     /// As in [`cluster_state::Nodes::clock_skews`].
     pub clock_skews: SortedMap<i32, i64>,
+    /// As in [`cluster_state::Nodes::unhealthy`]. `None` if the controller cannot demote brokers.
+    pub unhealthy: Option<Vec<String>>,
 }
 
 impl Quorum {
     /// A voter is lagging if it has not caught up within the last seconds.
     pub fn describe(session: &mut Session) -> Result<Self> {
-        session.query(Route::Any, &requests::describe_quorum(), &Self::of_response)
+        let mut request = requests::describe_quorum();
+        UnhealthyBrokers::default().write(&mut request.unknown_tags);
+        session.query(Route::Any, &request, &Self::of_response)
     }
 
     /// Like [`Self::describe`], from the leader's response.
@@ -45,7 +50,9 @@ impl Quorum {
         }
         let skews = ClockSkew::read_all(&response.unknown_tags);
         let clock_skews = skews.iter().map(|it| (it.node, it.ahead_ms)).collect();
-        let mut quorum = Self { state, nodes: response.nodes, lagging: Vec::new(), clock_skews };
+        let unhealthy = UnhealthyBrokers::read(&response.unknown_tags).map(|it| it.0);
+        let mut quorum =
+            Self { state, nodes: response.nodes, lagging: Vec::new(), clock_skews, unhealthy };
         quorum.lagging = quorum.followers_where(|caught_up_ms| {
             quorum.age_ms(caught_up_ms).is_none_or(|age| age > VOTER_LAG_MS_MAX)
         });

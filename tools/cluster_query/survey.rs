@@ -144,7 +144,13 @@ impl Survey {
             _ => QuorumHealth::Unknown,
         };
         let skews = self.quorum.iter().flatten().flat_map(|it| it.clock_skews.clone());
-        Nodes { brokers, quorum, clock_skews: skews.collect() }
+        let unhealthy = self.quorum.iter().flatten().find_map(|it| it.unhealthy.clone());
+        Nodes {
+            brokers,
+            quorum,
+            clock_skews: skews.collect(),
+            unhealthy: unhealthy.unwrap_or_default(),
+        }
     }
 }
 

@@ -73,10 +73,6 @@ impl Report {
         part.map_err(|error| self.fail(error.context("the result is incomplete"))).ok()
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        self.error.is_some()
-    }
-
     /// Whether every part succeeded.
     pub(crate) fn into_result(self) -> Result<()> {
         self.error.map_or(Ok(()), Err)

@@ -626,6 +626,12 @@ impl LogSet {
         self.scheduler.on_sample(setup, now, sample, |it| !self.short.contains_key(&it))
     }
 
+    /// The syncs and write-backs that a directory has completed for all shards.
+    pub(crate) fn completed_flushes(&self, directory: u16) -> u64 {
+        let sample = self.scheduler.sample(directory);
+        sample.syncs.0 + sample.write_backs.0
+    }
+
     pub(crate) fn write_back(&self) -> &DirtyBudget {
         &self.scheduler.write_back
     }

@@ -319,6 +319,12 @@ fn try_append(
     let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
     let mut validation = match started {
         Some(validation) => *validation,
+        None if now.mono < partition.watch.abandoned_until => {
+            return Ok(PartState::Done(Appended::rejected(
+                ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                None,
+            )));
+        }
         None if part.needs_all && partition.is_under_min_isr(log) => {
             return Ok(PartState::Done(not_enough_replicas(partition, log)));
         }

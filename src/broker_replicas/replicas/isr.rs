@@ -5,7 +5,7 @@ use base::{Instant, SortedMap};
 use replication_rules::{FollowerFetch, IsrChange, Leader};
 use shard_messages::{FetchPartition, Follower, PartitionKey};
 
-use super::partition::Partition;
+use super::partition::{Partition, may_join_isr};
 use super::read::diverging_epoch;
 use crate::context::Context;
 use crate::logs::ManagedLog;
@@ -35,9 +35,7 @@ impl IsrChanges {
         let sent = part.next_send_offset.min(end);
         let fetch = FollowerFetch { node, broker_epoch, offset, sent, log_start };
         let has_regressed = leader.record_fetch(now, fetch, end).ok()?;
-        let is_eligible = |node, epoch| {
-            cx.image.is_some_and(|image| replication_rules::is_isr_eligible(image, node, epoch))
-        };
+        let is_eligible = |node, epoch| may_join_isr(cx, log, node, epoch);
         if let Some(change) = leader.propose_expansion(now, node, log.high_watermark(), is_eligible)
         {
             self.add(log, leader, change);

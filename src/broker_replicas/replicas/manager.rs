@@ -16,7 +16,8 @@ use commitlog::{Checkpoints, LogState};
 use io_api::FileOutcome;
 use protocol::ErrorCode;
 use shard_messages::{
-    AppendRequest, FetchParams, FetchPartition, Operation, PartitionKey, Reply, Request,
+    AppendRequest, FetchParams, FetchPartition, HealthCheck, Operation, PartitionKey, Reply,
+    Request, ShardHealth,
 };
 use telemetry::{DataReport, TopicCounters};
 
@@ -40,6 +41,7 @@ use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
 use super::verifier::Verifier;
+use super::vitals::Vitals;
 use super::waiters::Waiters;
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -76,6 +78,7 @@ pub struct ReplicaManager {
     share_feed: ShareFeed,
     tier_feed: TierFeed,
     census: Census,
+    vitals: Vitals,
     next_wake_up_check: Instant,
     /// A scratch buffer, empty between calls.
     positions: Vec<FetchPartition>,
@@ -104,6 +107,7 @@ impl ReplicaManager {
             share_feed: ShareFeed::default(),
             tier_feed: TierFeed::default(),
             census: Census::new(setup.tuning),
+            vitals: Vitals::default(),
             next_wake_up_check: Instant::ZERO,
             positions: Vec::new(),
         }
@@ -245,6 +249,16 @@ impl ReplicaManager {
         count_traffic: impl FnMut(TopicId, TopicCounters),
     ) -> bool {
         self.census.advance(self.storage.logs(), &mut self.partitions, report, count_traffic)
+    }
+
+    /// Adds the replicas' measurements to `health`.
+    pub fn check_health(
+        &mut self,
+        cx: &Context<'_>,
+        check: &HealthCheck,
+        health: &mut ShardHealth,
+    ) {
+        self.vitals.measure(cx, (self.storage.logs(), &mut self.partitions), check, health);
     }
 
     #[cfg(test)]
@@ -560,7 +574,10 @@ impl ReplicaManager {
 
     #[inline(always)]
     fn on_flushed(&mut self, cx: &mut Context<'_>, token: Token) {
-        let partition = &self.partitions[token];
+        let partition = &mut self.partitions[token];
+        if partition.watch.times_write {
+            partition.time_write(cx.now.mono, &self.storage.logs()[token]);
+        }
         let is_copy = partition.is_follower() && !partition.has_waiters();
         let is_replicated = partition.is_replicated();
         if partition.is_follower() {

@@ -35,6 +35,7 @@ mod tests;
 mod tier_feed;
 mod validation;
 mod verifier;
+mod vitals;
 mod waiters;
 
 pub use append_backlog::APPENDS_PER_TURN;

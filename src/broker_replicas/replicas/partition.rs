@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 
-use base::{Duration, LeaderEpoch, NodeId, Now, Offset};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset};
 use commitlog::{AppendError, EarlierBatch, LogState, ProducerError};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
-use replication_rules::Leader;
+use replication_rules::{Leader, is_kept_out};
 use shard_messages::{Appended, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
@@ -40,9 +40,21 @@ pub(super) struct Partition {
     /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
     skips_epoch_checks: bool,
     acks: Acks,
+    pub(super) watch: Watch,
     activity: Activity,
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
+}
+
+/// What a health check leaves for the next one, and for the writes until then.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Watch {
+    /// Whether the followers' acknowledgement of the next write is timed.
+    pub(super) times_write: bool,
+    /// Clients' batches are refused until then, because there is probably another leader.
+    pub(super) abandoned_until: Instant,
+    /// The end of the stored records while others wait, and since when it has not moved.
+    pub(super) stalled: Option<(Offset, Instant)>,
 }
 
 /// What a replica has done since the last report.
@@ -70,6 +82,7 @@ impl Default for Partition {
             leader_high_watermark: None,
             skips_epoch_checks: false,
             acks: Acks::default(),
+            watch: Watch::default(),
             activity: Activity::default(),
             work: Cell::new(0),
         }
@@ -104,6 +117,7 @@ impl Partition {
         let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
+            (self.watch.times_write, self.watch.abandoned_until) = (true, Instant::ZERO);
         }
         let is_replicated = self.is_replicated();
         match &mut self.followers {
@@ -279,6 +293,16 @@ impl Partition {
     #[inline]
     pub(super) fn count_work(&self, bytes: usize) {
         self.work.set(self.work.get().wrapping_add(CALL_WORK + bytes as u64));
+    }
+
+    #[cold]
+    pub(super) fn time_write(&mut self, now: Instant, log: &ManagedLog) {
+        let end = log.written_end_offset();
+        // A sync of committed records also ends here.
+        self.watch.times_write = self.followers.is_some() && end <= log.high_watermark();
+        if let Some(leader) = &mut self.followers {
+            leader.time_write(now, end);
+        }
     }
 
     pub(super) fn take_work(&self) -> u64 {
@@ -478,9 +502,7 @@ impl Partition {
     /// What this leader and its followers would allow as the high watermark.
     #[inline(always)]
     fn replicated_end(&self, cx: &Context<'_>, log: &ManagedLog) -> Option<Offset> {
-        let is_eligible = |node, epoch| {
-            cx.image.is_some_and(|image| replication_rules::is_isr_eligible(image, node, epoch))
-        };
+        let is_eligible = |node, epoch| may_join_isr(cx, log, node, epoch);
         let (leader, end) = (self.followers()?, self.stored_end(log));
         leader.high_watermark(cx.now.mono, end, log.config().isr_min, is_eligible)
     }
@@ -579,6 +601,15 @@ impl Partition {
         }
         None
     }
+}
+
+/// Whether the metadata lets a follower with this broker epoch join the ISR.
+#[inline(never)]
+pub(super) fn may_join_isr(cx: &Context<'_>, log: &ManagedLog, node: NodeId, epoch: i64) -> bool {
+    let (Some(image), key) = (cx.image, log.key()) else { return false };
+    let state = image.demotion(node).and_then(|_| image.partition(key.topic, key.partition));
+    replication_rules::is_isr_eligible(image, node, epoch)
+        && !state.is_some_and(|it| is_kept_out(image, it, node, log.config().isr_min))
 }
 
 fn result(log: &ManagedLog, ack: &PendingAck, error: ErrorCode) -> Appended {

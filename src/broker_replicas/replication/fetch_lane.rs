@@ -260,6 +260,11 @@ impl FetchLane {
             Ok(Err(error)) => {
                 tracing::warn!(leader = %broker, %error, "invalid fetch response; retrying");
             }
+            // It has waited for long enough.
+            Err(PeerError::TimedOut) => {
+                self.end_session();
+                return false;
+            }
             Err(error) => {
                 tracing::debug!(leader = %broker, %error, "replica fetch failed; retrying");
             }

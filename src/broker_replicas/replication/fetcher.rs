@@ -13,6 +13,7 @@ use base::{
 use broker_codecs::{Encoder, FollowerPosition, ReplicaFetch, ReplicaPartition, ReplicaResponse};
 use bytes::Bytes;
 use config::SimpleSettings;
+use protocol::health::{PEER_TIMEOUT, STALL_TIMEOUT};
 use protocol::{ApiKey, ErrorCode};
 use shard_messages::PartitionKey;
 
@@ -29,7 +30,8 @@ use crate::throttle::{Quota, Throttle};
 
 /// The first backoff after an error that newer metadata resolves. It doubles with each repetition.
 const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
-/// How long a Fetch of lagging partitions waits at the leader. It holds memory that others need.
+/// How long a Fetch of lagging partitions waits at the leader. It holds memory that others need,
+/// and a partition that falls behind cannot join it.
 const CATCH_UP_WAIT_MS: i32 = 20;
 const LANES: [Channel; 2] = [Channel::Fetcher, Channel::CatchUp];
 
@@ -113,16 +115,21 @@ impl ReplicaFetcher {
 
     /// Fetches a partition from `leader`, unless that is this broker or [`NodeId::NONE`].
     pub fn set_leader(&mut self, key: PartitionKey, leader: NodeId) {
+        let was_lagging = self.leaders.get(&leader).is_some_and(|it| it.catch_up.contains(key));
         self.remove(key);
         if leader != self.node && leader != NodeId::NONE {
             self.leader_of.insert(key, leader);
             self.leaders.entry(leader).or_default().in_sync.add(key);
             self.added.push(key);
+            if was_lagging {
+                // It may just have joined the ISR.
+                self.fetch_at_once(key);
+            }
         }
     }
 
-    /// Fetches a partition that has arrived from another shard on the second lane, because the
-    /// first may be in a long poll. Producers wait for this replica's acknowledgements.
+    /// Fetches a partition on the second lane if the first is in a long poll without it. Producers
+    /// wait for this replica's acknowledgements.
     pub fn fetch_at_once(&mut self, key: PartitionKey) {
         if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it))
             && leader.in_sync.stream().is_none()
@@ -168,6 +175,34 @@ impl ReplicaFetcher {
         if self.leaders.is_empty() {
             self.catch_up.end_round();
         }
+    }
+
+    /// By how much the responses of each leader are overdue, within the `observed` time. With
+    /// `may_reconnect`, a silent connection is replaced, because a firewall may have forgotten it.
+    pub fn check_leaders(
+        &self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        observed: Duration,
+        may_reconnect: bool,
+    ) -> Vec<(NodeId, Duration)> {
+        let (now, config) = (cx.now.mono, &cx.setup.config);
+        let allowed = millis(config.simple.replica_fetch_wait_max_ms);
+        let may_reconnect = may_reconnect && !config.is_set("replica.socket.timeout.ms");
+        let check = |&broker: &NodeId| {
+            let [in_sync, catch_up] = LANES.map(|lane| {
+                client.silence(now, lane, broker).map(|it| it.min(observed).saturating_sub(allowed))
+            });
+            // A lagging partition may be waiting for the leader's disk.
+            let limits = [(in_sync, PEER_TIMEOUT), (catch_up, STALL_TIMEOUT)];
+            for (lane, (overdue, limit)) in LANES.into_iter().zip(limits) {
+                if may_reconnect && overdue >= Some(limit) {
+                    client.replace_silent(cx, lane, broker);
+                }
+            }
+            Some((broker, in_sync.into_iter().chain(catch_up).min()?))
+        };
+        self.leaders.keys().filter_map(check).collect()
     }
 
     /// Stops fetching. Outstanding responses are ignored.
@@ -292,7 +327,8 @@ impl ReplicaFetcher {
         }
         let lagging = || lane.keys().filter(|key| !caught_up.contains(key));
         let throttled = lagging().filter(|key| throttle.applies_to(*key)).count();
-        let (lagging, bytes) = (lagging().count(), self.memory.bytes_for(lane.keys().count()));
+        let (lagging, count) = (lagging().count(), lane.keys().count());
+        let (bytes, share) = self.memory.for_catch_up(count, lane.recent_bytes());
         if throttled == 0 {
             self.catch_up.refund(paid_bytes);
         } else if *paid_bytes == 0 {
@@ -324,9 +360,8 @@ impl ReplicaFetcher {
         let Some(mut fetch) = lane.next_fetch(cx, allowance, is_admitted, logs) else {
             return self.catch_up.refund(paid_bytes);
         };
-        if lagging > 0 {
-            fetch.max_wait_ms = fetch.max_wait_ms.min(CATCH_UP_WAIT_MS);
-        }
+        fetch.max_wait_ms = fetch.max_wait_ms.min(CATCH_UP_WAIT_MS);
+        fetch.partition_max_bytes = fetch.partition_max_bytes.max(share as i32);
         let to = (Channel::CatchUp, broker);
         let id = send(cx, client, to, &fetch, &mut self.encoder, self.timeout);
         lane.on_sent(id);

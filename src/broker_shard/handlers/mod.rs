@@ -30,7 +30,7 @@ use std::any::Any;
 use std::net::SocketAddr;
 
 use apis::ApiTable;
-use base::{Instant, Random, ShardId, Token};
+use base::{Duration, Instant, Random, ShardId, Token};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
@@ -159,6 +159,14 @@ impl Handlers {
     /// Closes every connection once its responses are sent.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().close_all(cx.now.mono, cx.effects);
+    }
+
+    pub(crate) fn dismiss_clients(&mut self, cx: &mut Context<'_>) {
+        self.requests.server_mut().dismiss_clients(cx.now.mono, cx.effects);
+    }
+
+    pub(crate) fn dismiss_waiting(&mut self, cx: &mut Context<'_>, wait: Duration) {
+        self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, cx.effects);
     }
 
     /// Sends the responses of this turn.

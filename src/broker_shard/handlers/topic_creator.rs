@@ -147,7 +147,7 @@ pub(crate) fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
         }
         _ => {}
     }
-    let is_set = |key: &str| config.settings().originals().contains_key(key);
+    let is_set = |key: &str| config.is_set(key);
     let replicas = i16::try_from(config.simple.default_replication_factor).unwrap_or(i16::MAX);
     CreatableTopic {
         name: name.into(),

@@ -198,6 +198,7 @@ impl Router {
             Request::RecentTraffic => {
                 cx.reply(requester, Reply::RecentTraffic(self.reporter.traffic().samples()));
             }
+            Request::Health(check) => self.check_health(cx, requester, &check),
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),

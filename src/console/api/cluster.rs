@@ -1,6 +1,6 @@
 //! This node, the brokers and the quorum.
 
-use balancer::records::{PLAN_RESOURCE, PlanStatus, VALUE_KEY, maintenance_resource};
+use balancer::records::{PLAN_RESOURCE, PlanStatus, VALUE_KEY};
 use base::{HostPort, Map, NodeId};
 use metadata::{Image, Resource, ResourceType, ids_of};
 use serde_json::{Value, json};
@@ -102,7 +102,8 @@ pub(super) fn cluster(sample: &Sample) -> Value {
             "replicas": replicas.get(&broker.id).unwrap_or(&0),
             "directories": broker.directories.len(),
             "cordoned_directories": cordoned.filter(|it| broker.directories.contains(it)).count(),
-            "in_maintenance": record(image, &maintenance_resource(broker.id, 0)).is_some(),
+            "in_maintenance": image.is_in_maintenance(broker.id),
+            "demoted": image.demotion(broker.id).map(|it| it.cause.name()),
         })
     });
     let counts = ClusterCounts::of(image);

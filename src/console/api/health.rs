@@ -73,8 +73,12 @@ impl<'a> Judge<'a> {
         let brokers = image.brokers().values();
         let brokers = brokers.map(|it| (it.id.0, broker(sample, it, status(snapshot, it.id))));
         let clock_skews = snapshot.map(|it| it.clock_skews.clone()).unwrap_or_default();
-        let nodes =
-            Nodes { brokers: brokers.collect(), quorum: quorum(sample, snapshot), clock_skews };
+        let nodes = Nodes {
+            brokers: brokers.collect(),
+            quorum: quorum(sample, snapshot),
+            clock_skews,
+            unhealthy: image.demotions().map(ToString::to_string).collect(),
+        };
         let min_isrs = image.brokers().values().map(|it| {
             let own = Resource::new(ResourceType::Broker, it.id.0.to_string());
             let dynamic = min_isr(image, &own).or_else(|| min_isr(image, &Resource::all_brokers()));

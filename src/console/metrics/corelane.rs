@@ -64,6 +64,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
     followers(out, sample);
     quorum_lag(out, sample);
     clock(out, sample);
+    unhealthy_brokers(out, sample);
     disks(out, sample);
     super::moves::write(out, sample);
     if !sample.node.data.is_empty() {
@@ -174,6 +175,14 @@ fn clock(out: &mut Exposition, sample: &Sample) {
     out.single("corelane_clock_disagrees", "1 if other nodes have another time.", disagrees);
     let skew = report.map(|it| it.clock_skew_ms as f64 / 1e3);
     out.single("corelane_clock_skew_seconds", "How far it is ahead of the cluster's time.", skew);
+}
+
+fn unhealthy_brokers(out: &mut Exposition, sample: &Sample) {
+    let all = || sample.node.image().into_iter().flat_map(|image| image.demotions());
+    let each = all().map(|it| (labels([("broker", &it.broker), ("cause", &it.cause.name())]), 1.0));
+    out.family("corelane_broker_unhealthy", "1 if the controller finds it unhealthy.", each);
+    let demoted = sample.node.image().map(|_| all().filter(|it| it.is_enforced).count() as f64);
+    out.single("corelane_demoted_brokers", "The unhealthy brokers that are demoted.", demoted);
 }
 
 fn disks(out: &mut Exposition, sample: &Sample) {

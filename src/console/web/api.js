@@ -64,6 +64,7 @@
  * @property {number} directories The online log directories.
  * @property {number} cordoned_directories Those of them that accept no new replicas.
  * @property {boolean} in_maintenance
+ * @property {string | null} demoted
  */
 
 /**

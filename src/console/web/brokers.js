@@ -99,6 +99,9 @@ function brokerState({ state, cordoned_directories: cordoned, ...broker }, isUnr
     const part = cordoned < broker.directories ? `${cordoned} of ${broker.directories} disks ` : "";
     badges.push(badge("warn", `${part}cordoned`));
   }
+  if (broker.demoted) {
+    badges.push(badge("bad", `demoted (${broker.demoted})`));
+  }
   if (broker.in_maintenance) {
     badges.push(badge("warn", "in maintenance"));
   }

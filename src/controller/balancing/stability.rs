@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use balancer::records::{VALUE_KEY, maintenance_resource};
 use base::{Instant, NodeId, SortedMap, SortedSet};
-use metadata::{Broker, Controller, Image, ResourceType, SharedMap};
+use metadata::{Broker, Controller, Image, SharedMap};
 
 use super::settings::Settings;
 use super::survey::Findings;
@@ -86,8 +85,11 @@ impl Stability {
         if !settings.is_enabled {
             return Some("it was switched off; its last moves are finishing".to_owned());
         }
-        if let Some(id) = image.brokers().keys().find(|id| is_in_maintenance(image, **id)) {
+        if let Some(id) = image.brokers().keys().find(|id| image.is_in_maintenance(**id)) {
             return Some(format!("broker {id} is in maintenance"));
+        }
+        if let Some(it) = image.alive_brokers().find(|it| image.demotion(it.id).is_some()) {
+            return Some(format!("broker {} is demoted", it.id));
         }
         if let Some(id) = PermittedStops::of(image).running_broker() {
             return Some(format!("broker {id} has a permission to stop"));
@@ -117,9 +119,4 @@ fn due(failures: &SortedMap<NodeId, Instant>, now: Instant, settings: &Settings)
     let Some(delay) = settings.replace_after else { return Vec::new() };
     let delay = delay.max(settings.settle_time);
     failures.iter().filter(|(_, since)| now.since(**since) >= delay).map(|it| *it.0).collect()
-}
-
-fn is_in_maintenance(image: &Image, broker: NodeId) -> bool {
-    let configs = image.configs_of(ResourceType::ClientMetrics, &maintenance_resource(broker, 0));
-    configs.is_some_and(|it| it.contains_key(VALUE_KEY))
 }

@@ -7,7 +7,6 @@
 use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{Image, Partition, Record, Resource, ResourceType, Topic, VersionedRecord};
 use protocol::ErrorCode;
-use protocol::safe_stop::StopRequest;
 
 use super::impact::{MIN_ISR, default_min_isr, dynamic_min_isr};
 use super::permissions;
@@ -40,6 +39,10 @@ impl<'a> PermittedStops<'a> {
     /// `image` must include the uncommitted records.
     pub fn of(image: &'a Image) -> Self {
         Self { image, holders: permissions::holders(image).collect() }
+    }
+
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.holders.contains(&node)
     }
 
     /// Checks a change of the voter set. Each voter comes with whether it is caught up.
@@ -183,7 +186,7 @@ impl<'a> ReplicaSet<'a> {
 }
 
 fn min_isrs(params: &Params, image: &Image) -> impl Fn(&Topic) -> usize {
-    let default = default_min_isr(params, image, &StopRequest::default());
+    let default = default_min_isr(params, image, 0);
     move |topic| dynamic_min_isr(image, ResourceType::Topic, &topic.name).unwrap_or(default)
 }
 

@@ -18,6 +18,7 @@ pub(super) enum Absence {
     Stopping,
     Down,
     Settling,
+    Demoted,
     OutOfSync,
 }
 
@@ -80,12 +81,11 @@ pub(super) fn of_stop(
         let may_join = || is_led && is_running || it.replicas.iter().any(has_turn);
         is_led && it.isr.contains(&node) || has_online_replica(broker, it) && may_join()
     };
-    let default = default_min_isr(params, image, request);
+    let default = default_min_isr(params, image, request.min_isr);
     for topic in image.topics().values() {
         let mut min_isr = None;
         for (index, partition) in topic.partitions.iter().filter(|(_, it)| is_affected(it)) {
-            let own = || dynamic_min_isr(image, ResourceType::Topic, &topic.name);
-            let min_isr = *min_isr.get_or_insert_with(|| own().unwrap_or(default).max(1));
+            let min_isr = *min_isr.get_or_insert_with(|| topic_min_isr(image, topic, default));
             impact.add_partition((topic, *index), partition, min_isr);
         }
     }
@@ -113,13 +113,18 @@ pub(super) fn has_online_replica(broker: &Broker, partition: &Partition) -> bool
 }
 
 /// Any replica can become the leader and apply its own default, so the highest one counts.
-pub(super) fn default_min_isr(params: &Params, image: &Image, request: &StopRequest) -> usize {
+/// `reported` is the static value of the brokers, as far as it is known.
+pub(crate) fn default_min_isr(params: &Params, image: &Image, reported: u32) -> usize {
     let of_broker = |name: &str| dynamic_min_isr(image, ResourceType::Broker, name);
     let shared = of_broker("").unwrap_or_else(|| {
         let own = params.config.settings().get(MIN_ISR).and_then(config::Value::to_text);
-        own.and_then(|it| it.parse().ok()).unwrap_or(1).max(request.min_isr as usize)
+        own.and_then(|it| it.parse().ok()).unwrap_or(1).max(reported as usize)
     });
     image.brokers().keys().filter_map(|id| of_broker(&id.to_string())).fold(shared, usize::max)
+}
+
+pub(crate) fn topic_min_isr(image: &Image, topic: &Topic, default: usize) -> usize {
+    dynamic_min_isr(image, ResourceType::Topic, &topic.name).unwrap_or(default).max(1)
 }
 
 pub(super) fn dynamic_min_isr(image: &Image, kind: ResourceType, name: &str) -> Option<usize> {
@@ -207,6 +212,7 @@ impl Impact<'_> {
                 Absence::Stopping => "is stopping or may stop, and has not restarted yet",
                 Absence::Down => "is down, fenced or behind",
                 Absence::Settling => "has not been running for the settle time",
+                Absence::Demoted => "is demoted as unhealthy",
                 Absence::OutOfSync => "is out of sync",
             };
             self.obstacles.push(format!("node {node} {state}"));

@@ -7,12 +7,10 @@
 //! | registers as a new process | ends |
 //! | is unregistered | expires as if it kept running, because it may still be a voter |
 
-use balancer::records::{NO_CLIENT, VALUE_KEY};
 use base::{Duration, Instant, NodeId, SortedMap, Uuid};
-use metadata::{Image, ResourceType, VersionedRecord};
-use protocol::ConfigRecord;
+use metadata::{Image, VersionedRecord};
 
-use crate::outcome::v0;
+use crate::stored_lists;
 
 /// The client metrics subscription that holds the record (decision 0070). It lists
 /// `NODE:BROKER_INCARNATION:CONTROLLER_INCARNATION`, and an unknown incarnation is empty.
@@ -87,13 +85,12 @@ impl Permissions {
         process: Process,
     ) -> Vec<VersionedRecord> {
         self.holders.insert(node, (process, now + LIFETIME));
-        records(&self.encode())
+        stored_lists::records(PERMISSIONS_RESOURCE, &self.encode())
     }
 
     /// The records that bring the image up to date.
     pub(super) fn changes(&self, image: &Image) -> Vec<VersionedRecord> {
-        let value = self.encode();
-        if value == stored(image) { Vec::new() } else { records(&value) }
+        stored_lists::changes(image, PERMISSIONS_RESOURCE, &self.encode())
     }
 
     fn encode(&self) -> String {
@@ -114,8 +111,7 @@ pub(super) fn holders(image: &Image) -> impl Iterator<Item = NodeId> {
 }
 
 fn stored(image: &Image) -> &str {
-    let configs = image.configs_of(ResourceType::ClientMetrics, PERMISSIONS_RESOURCE);
-    configs.and_then(|it| it.get(VALUE_KEY)).map_or("", |value| value)
+    stored_lists::read(image, PERMISSIONS_RESOURCE)
 }
 
 fn parse(entry: &str) -> Option<(NodeId, Process)> {
@@ -123,20 +119,6 @@ fn parse(entry: &str) -> Option<(NodeId, Process)> {
     let node = NodeId(fields.next()?.parse().ok()?);
     let (broker, controller) = (fields.next()?.parse().ok(), fields.next()?.parse().ok());
     Some((node, Process { broker, controller }))
-}
-
-/// An empty list deletes the subscription.
-fn records(list: &str) -> Vec<VersionedRecord> {
-    let record = |(name, value): (&str, &str)| {
-        v0(ConfigRecord {
-            resource_type: ResourceType::ClientMetrics.code(),
-            resource_name: PERMISSIONS_RESOURCE.into(),
-            name: name.into(),
-            value: (!list.is_empty()).then(|| value.into()),
-            ..ConfigRecord::default()
-        })
-    };
-    [NO_CLIENT, (VALUE_KEY, list)].map(record).into()
 }
 
 #[cfg(test)]

@@ -13,6 +13,9 @@ use super::{Link, Peer, Peers, Sent};
 /// A stream has at most this many requests, so that its correlation ids stay distinct.
 pub const STREAM_REQUESTS_MAX: u32 = 1 << 30;
 
+/// The requests that can wait for a re-authentication. One more ends the stream.
+const HELD_REQUESTS_MAX: usize = 256;
+
 #[derive(Debug)]
 pub(super) struct Stream<T> {
     first_correlation_id: i32,
@@ -34,13 +37,13 @@ impl<P: Copy + Eq + Hash, T: Clone + PartialEq> Peers<P, T> {
         encode: impl FnOnce(i16, i32, &str) -> Option<Bytes>,
     ) -> bool {
         let Some(known) = self.peers.get_mut(&peer) else { return false };
-        if let Link::Open { socket } = known.link
+        if let Link::Open { socket } | Link::Authenticating { socket, .. } = known.link
+            && known.held.len() < HELD_REQUESTS_MAX
             && known.versions.offers_streaming
             && known.is_address_current
             && known.unsent.is_empty()
             && known.sent.back().is_none_or(|sent| sent.stream.is_some() && sent.token == token)
             && !known.misdirection.is_detected()
-            && known.reauthenticate_at.is_none_or(|at| at > now)
             && let Some(version) = known.versions.highest_common(api_key)
             && let Some(frame) = encode(version, known.next_correlation, &known.client_id)
         {
@@ -60,6 +63,12 @@ impl<P: Copy + Eq + Hash, T: Clone + PartialEq> Peers<P, T> {
                     stream,
                 });
             }
+            if known.reauthenticate_at.is_some_and(|at| at <= now)
+                || !matches!(known.link, Link::Open { .. })
+            {
+                known.hold_for_login(now, frame, self.settings.connect_timeout);
+                return true;
+            }
             let mut parts = effects.spare_parts().take();
             parts.push(Part::Bytes(frame));
             effects.socket(SocketEffect::Send { socket, parts });
@@ -70,6 +79,17 @@ impl<P: Copy + Eq + Hash, T: Clone + PartialEq> Peers<P, T> {
 }
 
 impl<T> Peer<T> {
+    /// Logs in again on the same connection (KIP-368). The first frame of the login ends the
+    /// previous request, and the stream continues with this one afterwards.
+    #[cold]
+    fn hold_for_login(&mut self, now: Instant, request: Bytes, timeout: Duration) {
+        self.held.push(Part::Bytes(request));
+        if let Link::Open { socket } = self.link {
+            self.link =
+                Link::Authenticating { socket, deadline: now + timeout, poll_at: Some(now) };
+        }
+    }
+
     /// If a response belongs to a stream, returns the token and the number of its request.
     /// Otherwise a stream has ended, and is removed.
     #[inline]

@@ -8,7 +8,9 @@ mod periodic;
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
 use controller::safe_stop::{ClusterView, SafeStops};
-use controller::{Activation, ApiError, MutationQuotas, OfflinePartitions, Params, Proposal};
+use controller::{
+    Activation, ApiError, BrokerHealth, MutationQuotas, OfflinePartitions, Params, Proposal,
+};
 use io_api::{Tunable, Tuning};
 use metadata::{Draft, VersionedRecord};
 use protocol::safe_stop::{StopRequest, StopResponse};
@@ -85,6 +87,7 @@ pub(crate) struct ActiveController {
     balancer: Balancer,
     offline: OfflinePartitions,
     stops: SafeStops,
+    health: BrokerHealth,
 }
 
 impl ActiveController {
@@ -112,7 +115,10 @@ impl ActiveController {
         });
         driver.append(now, records);
         let proposal = controller::register_controller(driver.timeline().applied(), registration);
-        let activation_end = driver.append(now, proposal.records);
+        let (image, epoch) = (driver.timeline().applied(), driver.raft().election().epoch);
+        let health = BrokerHealth::new(now.mono, params, image, epoch.0);
+        let records = [proposal.records, health.changes(image)].concat();
+        let activation_end = driver.append(now, records);
         let timeout = millis(config.simple.broker_session_timeout_ms);
         let heartbeats =
             Heartbeats::new(now.mono, timeout, driver.timeline().applied(), local_broker);
@@ -127,6 +133,7 @@ impl ActiveController {
             balancer: Balancer::new(now.mono, params, driver.timeline().applied(), activation_end),
             offline: OfflinePartitions::new(params, activation_end),
             stops: SafeStops::default(),
+            health,
         }
     }
 
@@ -145,6 +152,10 @@ impl ActiveController {
 
     pub(crate) fn offline_partitions(&mut self) -> &mut OfflinePartitions {
         &mut self.offline
+    }
+
+    pub(crate) fn health(&mut self) -> &mut BrokerHealth {
+        &mut self.health
     }
 
     pub(crate) fn mutation_quotas(&mut self) -> &mut MutationQuotas {
@@ -254,7 +265,8 @@ impl ActiveController {
             return Some(Instant::ZERO);
         }
         let elections = self.offline.next_timer(driver.timeline().applied());
-        let background = Instant::earliest([elections, self.balancer.next_timer()]);
+        let health = self.health.next_timer(driver.timeline().applied());
+        let background = Instant::earliest([elections, health, self.balancer.next_timer()]);
         Instant::earliest([self.schedule.next_timer(), background.filter(|_| may_append(driver))])
     }
 
@@ -285,6 +297,12 @@ impl ActiveController {
             if !records.is_empty() {
                 driver.append(now, records);
                 self.offline.observe(params, driver.timeline().applied());
+            }
+        }
+        if may_append(driver) {
+            let records = self.health.poll(now.mono, params, driver.timeline().applied());
+            if !records.is_empty() {
+                driver.append(now, records);
             }
         }
         if may_append(driver) {

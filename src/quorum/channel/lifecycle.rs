@@ -26,6 +26,7 @@ use controller::balancing::messages::{Instructions, Page};
 use metadata::Image;
 use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
+use protocol::health::{DemotionMode, HealthReport, REPORT_INTERVAL};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
 use shard_messages::{Endpoint, QuorumReply};
 
@@ -105,6 +106,10 @@ pub(crate) struct BrokerLifecycle {
     page: Option<Page>,
     instructions: Option<Instructions>,
     log_reporter: LogReporter,
+    /// The latest report, which every heartbeat carries.
+    health: HealthReport,
+    /// The mode in the last accepted heartbeat's response, and the time of that.
+    demotion_mode: (DemotionMode, Instant),
     is_in_flight: bool,
     /// The requests that have timed out since the last response.
     timeouts: u32,
@@ -130,7 +135,7 @@ impl BrokerLifecycle {
             config: Arc::clone(config),
             state: State::Starting,
             deadline: None,
-            is_wait_limited: config.settings().originals().contains_key(REGISTRATION_TIMEOUT_KEY),
+            is_wait_limited: config.is_set(REGISTRATION_TIMEOUT_KEY),
             registration: BrokerRegistrationRequest {
                 broker_id: config.node_id.0,
                 cluster_id: params.cluster_id.as_str().into(),
@@ -154,6 +159,8 @@ impl BrokerLifecycle {
             page: None,
             instructions: None,
             log_reporter: LogReporter::new(params),
+            health: crate::health::empty_report(params),
+            demotion_mode: Default::default(),
             is_in_flight: false,
             timeouts: 0,
             is_idle: false,
@@ -281,6 +288,20 @@ impl BrokerLifecycle {
         self.has_unreported_change = true;
     }
 
+    /// Unless no health reports are wanted: the mode, and when the controller last confirmed it.
+    pub(crate) fn demotion_mode(&self) -> Option<(DemotionMode, Instant)> {
+        let is_serving = matches!(self.state, State::Running | State::Stopping);
+        Some(self.demotion_mode).filter(|it| it.0 != DemotionMode::Off && is_serving)
+    }
+
+    /// Sends a report at once, unless the operator has chosen the heartbeat interval.
+    pub(crate) fn set_health(&mut self, now: Instant, report: HealthReport) {
+        self.health = report;
+        if self.is_idle && self.sends_each_report() {
+            self.next_request_at = now;
+        }
+    }
+
     /// The controller's instructions in the last heartbeat response, once.
     pub(crate) fn take_instructions(&mut self) -> Option<Instructions> {
         self.instructions.take()
@@ -378,6 +399,10 @@ impl BrokerLifecycle {
             page.write(&mut heartbeat.unknown_tags);
         }
         self.log_reporter.write(&mut heartbeat.unknown_tags);
+        self.health.is_stopping = self.node_stop != NodeStop::NotRequested;
+        self.health.interval =
+            if self.sends_each_report() { REPORT_INTERVAL } else { self.heartbeat_interval() };
+        self.health.write(&mut heartbeat.unknown_tags);
         Some(
             ControllerRequest::new(Purpose::Heartbeat, heartbeat)
                 .with_timeout(self.request_timeout()),
@@ -469,6 +494,11 @@ impl BrokerLifecycle {
             error => return tracing::info!(%error, "broker heartbeat was rejected"),
         }
         self.log_reporter.on_response(&response.unknown_tags, self.epoch);
+        self.demotion_mode = (DemotionMode::read(&response.unknown_tags), now);
+        if self.demotion_mode.0 == DemotionMode::Off {
+            let HealthReport { lag_time, min_isr, .. } = self.health;
+            self.health = HealthReport { lag_time, min_isr, ..HealthReport::default() };
+        }
         if response.is_fenced != self.is_fenced {
             self.is_fenced = response.is_fenced;
             if self.is_stalled {
@@ -526,6 +556,10 @@ impl BrokerLifecycle {
     fn should_linger(&self, image: &Image) -> bool {
         let mut others = image.alive_brokers().filter(|broker| broker.id != self.config.node_id);
         self.deadline.is_some() && others.any(|broker| broker.in_controlled_shutdown)
+    }
+
+    fn sends_each_report(&self) -> bool {
+        self.demotion_mode().is_some() && !self.config.is_set("broker.heartbeat.interval.ms")
     }
 
     fn may_send(&self) -> bool {

@@ -1,9 +1,10 @@
-//! DescribeQuorum, which can also ask for a safe stop (decision 0077) or for the replicas of
-//! offline partitions (decision 0082).
+//! DescribeQuorum, which can also ask for a safe stop (decision 0077), for the replicas of offline
+//! partitions (decision 0082), or for the unhealthy brokers (decision 0088).
 
 use acl::{Operation, Resource};
 use controller::{ApiError, Proposal};
 use protocol::clocks::ClockSkew;
+use protocol::health::UnhealthyBrokers;
 use protocol::replica_logs::OfflinePartition;
 use protocol::safe_stop::StopRequest;
 use protocol::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
@@ -28,6 +29,10 @@ pub(super) fn as_active(
         OfflinePartition::write(&found, &mut response.unknown_tags);
     }
     let Some(stop) = validated(&cx.local(), request).map_err(ApiError::plain)? else {
+        if UnhealthyBrokers::read(&request.unknown_tags).is_some() {
+            let all = cx.image().demotions().map(ToString::to_string);
+            UnhealthyBrokers(all.collect()).write(&mut response.unknown_tags);
+        }
         ClockSkew::write_all(&cx.driver.clocks().skews(), &mut response.unknown_tags);
         return Ok(Proposal::no_records(response));
     };

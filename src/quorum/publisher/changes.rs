@@ -85,9 +85,10 @@ pub(super) fn between<'a>(
     for resource in new.configs_changed_since(old) {
         let is_logged = match resource.resource_type {
             ResourceType::Topic => new.topic_id(&resource.name).is_some(),
-            // A command updates its progress every few seconds, and the controller logs stops.
+            // A command updates its progress every few seconds, and the others have own messages.
             ResourceType::ClientMetrics => {
-                ![PLAN_RESOURCE, PERMISSIONS_RESOURCE].contains(&&*resource.name)
+                ![PLAN_RESOURCE, PERMISSIONS_RESOURCE, metadata::DEMOTIONS_RESOURCE]
+                    .contains(&&*resource.name)
             }
             _ => true,
         };

@@ -1,6 +1,7 @@
 //! Publishes the committed metadata image and the partition placement to the data shards.
 
 mod changes;
+mod demotions;
 mod placement;
 
 use std::sync::Arc;
@@ -66,7 +67,9 @@ impl Publisher {
     pub(crate) fn update(&mut self, image: &Arc<Image>, directories: &[Uuid]) {
         self.authorizer.update(image.acls());
         let previous = self.image.replace(Arc::clone(image));
-        let topics = image.topics_changed_since(&previous.clone().unwrap_or_default());
+        let before = previous.clone().unwrap_or_default();
+        let topics = image.topics_changed_since(&before);
+        demotions::log_changes(&before, image);
         changes::between(previous.as_deref(), image, &topics).iter().for_each(Event::log);
         for change in &topics {
             if let TopicChange::Removed(topic) = change {

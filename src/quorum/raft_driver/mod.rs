@@ -176,6 +176,11 @@ impl RaftDriver {
         Some(wait.since + if wait.lacks_space { session_timeout } else { slow_timeout })
     }
 
+    /// Since when the log has waited for its disk without progress.
+    pub(crate) fn waiting_since(&self) -> Option<Instant> {
+        self.store.wait().filter(|_| self.is_running()).map(|wait| wait.since)
+    }
+
     /// Whether new appends should wait for the disk.
     pub(crate) fn is_congested(&self) -> bool {
         self.store.is_congested()

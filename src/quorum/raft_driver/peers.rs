@@ -35,7 +35,7 @@ pub(crate) enum PeerUpdate {
         response: Result<PeerResponse, PeerError>,
     },
     /// No process listens at this node's address.
-    ConnectionRefused(NodeId),
+    ConnectionRefused(Peer),
     HeartbeatConnectionLost,
 }
 
@@ -147,8 +147,8 @@ impl ControllerPeers {
                 PeerEvent::Lost(peer) if peer.traffic == Traffic::Lifecycle => {
                     return Some(PeerUpdate::HeartbeatConnectionLost);
                 }
-                PeerEvent::Refused(Connection { traffic: Traffic::Raft, to: Peer::Node(node) }) => {
-                    return Some(PeerUpdate::ConnectionRefused(node));
+                PeerEvent::Refused(Connection { traffic: Traffic::Raft, to }) => {
+                    return Some(PeerUpdate::ConnectionRefused(to));
                 }
                 PeerEvent::Connected(_)
                 | PeerEvent::Lost(_)

@@ -10,6 +10,7 @@ mod balance;
 mod burst;
 mod checkers;
 mod damage;
+mod degraded;
 mod expected_state;
 mod groups;
 mod incidents;
@@ -46,6 +47,8 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Balance => balance::run(options),
         Focus::Restarts => restarts::run(options),
         Focus::Damage => damage::run(options),
+        Focus::Degraded => degraded::run(options),
+        Focus::Healthy => degraded::run_healthy(options),
         Focus::Groups => groups::run(plan, options),
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
@@ -63,6 +66,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
         Focus::Damage => damage::describe(seed),
+        Focus::Degraded | Focus::Healthy => degraded::describe(focus, seed),
         Focus::Restarts => format!("{:?}", Plan::for_restarts(&Random::new(seed))),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }

@@ -2,6 +2,7 @@
 
 mod balance;
 mod damage;
+mod degraded;
 mod groups;
 mod restarts;
 mod storage;
@@ -10,6 +11,7 @@ use base::{Duration, Random};
 use clap::ValueEnum;
 use sim_driver::FaultPlan;
 
+pub(crate) use self::degraded::ZONES;
 pub(crate) use self::groups::GroupSettings;
 use crate::cluster::limits::{self, pick};
 use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, RealNode};
@@ -58,6 +60,12 @@ pub enum Focus {
     /// One broker has a bad disk, clock or kernel, also with its own seeds.
     #[value(skip)]
     Damage,
+    /// One broker is sick but has not exited, or all restart in turn, also with its own seeds.
+    #[value(skip)]
+    Degraded,
+    /// The same clusters without a sick broker, so that nobody may be demoted.
+    #[value(skip)]
+    Healthy,
 }
 
 impl Focus {
@@ -179,12 +187,13 @@ impl Plan {
     /// The node with this number.
     pub(crate) fn node(&self, index: usize) -> RealNode {
         let streams = self.plain_nodes >> index & 1 == 0;
+        let rack = self.has_zones().then(|| ("broker.rack", format!("zone{}", index % ZONES)));
         let streaming = ("corelane.replica.streaming.enable", streams.to_string());
         RealNode::new(
             &self.members,
             index,
             self.directories,
-            self.settings.iter().cloned().chain([streaming]),
+            self.settings.iter().cloned().chain([streaming]).chain(rack),
         )
         .with_limits(self.limits)
         .with_shard_moves(self.shard_move_interval)

@@ -115,7 +115,7 @@ impl<W: Workload<Message>> ClusterRun<W> {
     }
 
     /// Waits until every worker has succeeded again.
-    fn await_progress(&mut self) -> Result<(), Violation> {
+    pub(crate) fn await_progress(&mut self) -> Result<(), Violation> {
         self.workload.1.reset_progress();
         self.run_until(RECOVERY_TIMEOUT, |run| run.traffic().stalled_worker().is_none())?;
         let stalled = self.traffic().stalled_worker();

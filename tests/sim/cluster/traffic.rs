@@ -1,6 +1,6 @@
 //! The workload that every cluster has: workers that create, write and read topics, and bursts.
 
-use base::{Duration, Random};
+use base::{Duration, Instant, Random};
 use node::Message;
 
 use crate::client::Disconnect;
@@ -27,6 +27,8 @@ pub(crate) struct Traffic {
     pub(crate) rejoins: Rejoins,
     workers: Vec<Worker>,
     pace_us_max: u64,
+    /// Whether the workers measure how long writes wait.
+    has_probes: bool,
     timers: Timers<Timer>,
 }
 
@@ -56,6 +58,7 @@ impl Traffic {
             rejoins: Rejoins::new(),
             workers,
             pace_us_max: PACE_US_MAX * slowdown,
+            has_probes: plan.has_zones(),
             timers: Timers::default(),
         }
     }
@@ -89,6 +92,11 @@ impl Traffic {
         self.workers.iter().find(|worker| !worker.has_succeeded)
     }
 
+    /// The worker whose write has waited longest, and since when.
+    pub(crate) fn oldest_write(&self) -> Option<(Instant, &Worker)> {
+        self.workers.iter().filter_map(|it| Some((it.writing_since?, it))).min_by_key(|it| it.0)
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         let ExpectedState { requests, acknowledged, read, .. } = self.state;
         Counts { requests, acknowledged, read, ..Counts::default() }
@@ -97,8 +105,14 @@ impl Traffic {
     fn on_timer(&mut self, env: &mut Env<Message>, timer: Timer) {
         match timer {
             Timer::Step(worker) => {
-                self.workers[worker].poll(&mut env.world, &mut self.state, &mut env.random);
-                let pace = Duration::from_micros(100 + env.random.below(self.pace_us_max));
+                let (worker, image) = (&mut self.workers[worker], env.image());
+                if self.has_probes {
+                    worker.follow(&mut env.world, &self.state, &image);
+                }
+                let is_retrying = self.has_probes && worker.writing_since.is_some();
+                worker.poll(&mut env.world, &mut self.state, &mut env.random);
+                let pace_us_max = if is_retrying { PACE_US_MAX } else { self.pace_us_max };
+                let pace = Duration::from_micros(100 + env.random.below(pace_us_max));
                 self.timers.set(env, pace, timer);
             }
             Timer::Burst(burst) => {

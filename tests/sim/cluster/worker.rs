@@ -1,8 +1,9 @@
 //! A cluster's background clients: one creates topics, one per partition produces and consumes, and
 //! one per broker polls its metadata.
 
-use base::{Duration, Random};
+use base::{Duration, Instant, Random};
 use bytes::Bytes;
+use metadata::Image;
 use node::Message;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::MetadataResponsePartition;
@@ -13,6 +14,7 @@ use sim_driver::World;
 
 use crate::checkers::contiguity;
 use crate::client::{Client, Disconnect};
+use crate::cluster::actors;
 use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::requests::{
     self, CREATE_VERSION, FETCH_VERSION, METADATA_VERSION, PRODUCE_VERSION,
@@ -60,6 +62,10 @@ pub(crate) struct Worker {
     /// seen full ISRs.
     pub(crate) has_succeeded: bool,
     has_written: bool,
+    /// When it first sent the write that it is still trying to get acknowledged.
+    pub(crate) writing_since: Option<Instant>,
+    /// Whether it writes at every step until the faults end.
+    is_probe: bool,
     /// Whether its last Fetch made progress and left more to read.
     pub(crate) is_behind: bool,
     /// For the report of a stalled worker.
@@ -74,6 +80,8 @@ impl Worker {
             brokers,
             has_succeeded: false,
             has_written: false,
+            writing_since: None,
+            is_probe: false,
             is_behind: false,
             last_error: String::new(),
         }
@@ -127,9 +135,27 @@ impl Worker {
         };
         let Some((pending, frame)) = self.next_request(state, rng) else { return };
         state.requests += 1;
+        if matches!(pending, Pending::Produce { .. }) {
+            self.writing_since.get_or_insert(world.now());
+        }
         world.note(format_args!("{:?} sends to n{node}: {pending:?}", self.task), &[]);
         self.client.enqueue(world.now(), &frame, Some(pending));
         self.client.flush(world);
+    }
+
+    /// Makes it a probe, which leaves a deposed leader at once. Its waits are then the cluster's.
+    pub(crate) fn follow(
+        &mut self,
+        world: &mut World<Message>,
+        state: &ExpectedState,
+        image: &Image,
+    ) {
+        self.is_probe = true;
+        let Task::ProduceConsume { tp, leader, .. } = &mut self.task else { return };
+        let current = actors::leader(image, (&state.topics[tp.0].name, tp.1 as i32));
+        if std::mem::replace(leader, current).is_some_and(|old| Some(old) != current) {
+            self.client.disconnect(world, Disconnect::Close);
+        }
     }
 
     pub(crate) fn forget_leader(&mut self) {
@@ -144,7 +170,9 @@ impl Worker {
         rng: &mut Random,
     ) -> Option<(Pending, Bytes)> {
         match &self.task {
+            Task::Create if self.is_probe && state.topics.iter().all(|it| it.exists) => None,
             Task::Create => create(state, rng),
+            Task::PollMetadata { .. } if self.is_probe && !state.faults_ended => None,
             Task::PollMetadata { .. } => {
                 let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
                 Some((Pending::AllTopics, frame(1, METADATA_VERSION, &request)))
@@ -160,8 +188,11 @@ impl Worker {
                 Some((Pending::Leader, frame(1, METADATA_VERSION, &request)))
             }
             Task::ProduceConsume { tp, position, .. } => {
-                let wants_to_write =
-                    if state.faults_ended { !self.has_written } else { rng.chance(60) };
+                let wants_to_write = if state.faults_ended {
+                    !self.has_written
+                } else {
+                    self.is_probe || rng.chance(60)
+                };
                 Some(match wants_to_write {
                     true => write(state, rng, *tp),
                     false => {
@@ -246,7 +277,7 @@ impl Worker {
             return self.on_rejected("Produce", partition.error_code);
         }
         state.acknowledged += 1;
-        self.has_written = true;
+        (self.has_written, self.writing_since) = (true, None);
         let known = state.partition(tp);
         known.acknowledge(partition.base_offset, batch, count).map_err(|it| at(tp, it))
     }

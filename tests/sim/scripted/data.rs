@@ -35,8 +35,20 @@ impl Cluster {
         acks: i16,
         record: Record<'_>,
     ) -> Pending<ProduceRequest> {
+        self.begin_write_to(self.leader(topic, 0), topic, acks, record)
+    }
+
+    /// Like [`Self::begin_write`], to a node that need not lead.
+    #[track_caller]
+    pub fn begin_write_to(
+        &mut self,
+        node: usize,
+        topic: &str,
+        acks: i16,
+        record: Record<'_>,
+    ) -> Pending<ProduceRequest> {
         let request = produce_request(topic, acks, &self.batch_of(topic, record));
-        let connection = self.connect(self.leader(topic, 0));
+        let connection = self.connect(node);
         self.send(connection, VERSION, &request)
     }
 

@@ -1,11 +1,13 @@
-//! `cluster maintenance`: moves a broker's leaders away and back by reordering replicas.
+//! `cluster maintenance`: moves a broker's leaders away and back.
 //!
-//! An election alone would not last, because the controller returns leadership to the first
-//! replica. The previous orders are stored in the cluster before anything changes.
+//! A record in the cluster demotes the broker, and the controller does the rest (decision 0088).
+//! The controllers of Kafka and of earlier releases ignore it, and return leadership to the first
+//! replica. For them the command reorders the replicas, and keeps the old orders in the record.
 
 use base::{SortedMap, SortedSet};
 use clap::{Args, Subcommand, value_parser};
 use client::Result;
+use cluster_query::Quorum;
 use protocol::Str;
 use protocol::metadata_response::MetadataResponsePartition;
 
@@ -65,6 +67,9 @@ impl Options {
         if !moves::registered_brokers(session).contains_key(&id) {
             return Err(fatal(format!("broker {id} does not exist")));
         }
+        if controller_demotes(session) {
+            return self.demote(session, stored);
+        }
         let snapshot = Snapshot::of_reachable(session, &[])?;
         if snapshot.is_cordoned(id) {
             return Err(fatal(format!(
@@ -93,7 +98,26 @@ impl Options {
             records::begin_maintenance(session, id, &orders)
                 .map_err(|it| it.context("cannot store the preferred leaders"))?;
         }
-        self.apply(session, &plan)
+        self.apply(session, &plan, false)
+    }
+
+    fn demote(&self, session: &mut Session, stored: &SortedMap<i32, Orders>) -> Result<Report> {
+        let id = self.broker;
+        let mut plan = hand_over(&session.metadata, id, &|it| stored.contains_key(&it));
+        for ((topic, index), order) in plan.iter_mut().filter(|it| it.1.is_ok()) {
+            *order = Ok(session.metadata.partition(topic, *index)?.replica_nodes.clone());
+        }
+        let table = table(&session.metadata, &plan)?;
+        if !self.dry_run {
+            records::begin_maintenance(session, id, stored.get(&id).unwrap_or(&Orders::new()))
+                .map_err(|it| it.context("cannot store the maintenance"))?;
+            await_handover(session, id, &mut plan)?;
+        }
+        let status = if self.dry_run { "dry-run" } else { "elected" };
+        let outcomes = Vec::from_iter(plan.into_values().map(|it| it.map(|_| status)));
+        let mut report = plan::with_statuses(table, &outcomes);
+        report.is_json_only = outcomes.is_empty();
+        Ok(report)
     }
 
     fn end(&self, session: &mut Session, stored: &SortedMap<i32, Orders>) -> Result<Report> {
@@ -102,8 +126,15 @@ impl Options {
             terminal::note(&format!("Broker {id} is not in maintenance."));
             return Ok(table(&session.metadata, &Plan::new())?.into());
         };
+        let mut orders = orders.clone();
+        for (topic, it) in session.metadata.partitions() {
+            if it.replica_nodes.first() == Some(&id) && it.leader_id != id {
+                let partition = (topic.clone(), it.partition_index);
+                orders.entry(partition).or_insert_with(|| it.replica_nodes.clone());
+            }
+        }
         if !self.dry_run {
-            await_catching_up(session, id, orders)?;
+            await_catching_up(session, id, &orders)?;
         }
         let moving = moves::ongoing(session)?;
         let restored = orders.iter().filter(|(partition, order)| {
@@ -115,15 +146,12 @@ impl Options {
                 && order.first().is_some_and(|it| *it == id || !stored.contains_key(it))
         });
         let plan = Plan::from_iter(restored.map(|(it, order)| (it.clone(), Ok(order.clone()))));
-        let mut report = self.apply(session, &plan)?;
-        if !self.dry_run && !report.has_failed() {
-            records::end_maintenance(session, id).unwrap_or_else(|error| report.fail(error));
-        }
-        Ok(report)
+        self.apply(session, &plan, true)
     }
 
-    /// Reorders the replicas, and elects each first one that is in sync.
-    fn apply(&self, session: &mut Session, plan: &Plan) -> Result<Report> {
+    /// Reorders the replicas, and elects each first one that is in sync. With `is_end`, the record
+    /// is deleted in between, because a broker in maintenance wins no preferred election.
+    fn apply(&self, session: &mut Session, plan: &Plan, is_end: bool) -> Result<Report> {
         let table = table(&session.metadata, plan)?;
         let status = if self.dry_run { "dry-run" } else { "reordered" };
         let outcomes = plan.iter().map(|(it, order)| (it.clone(), order.clone().map(|_| status)));
@@ -144,12 +172,55 @@ impl Options {
                 targets.remove(&partition);
                 outcomes.insert(partition, Err(error));
             }
+            if is_end && outcomes.values().all(Result::is_ok) {
+                records::end_maintenance(session, self.broker)?;
+            }
             outcomes.extend(elect(session, &targets));
         }
         let mut report = plan::with_statuses(table, &Vec::from_iter(outcomes.into_values()));
         report.is_json_only = plan.is_empty();
         Ok(report)
     }
+}
+
+/// A principal that may not describe the quorum gets the method that works with any controller.
+fn controller_demotes(session: &mut Session) -> bool {
+    Quorum::describe(session).is_ok_and(|it| it.unhealthy.is_some())
+}
+
+/// Waits until the brokers show other leaders, and fails the partitions that get none in time.
+fn await_handover(session: &mut Session, id: i32, plan: &mut Plan) -> Result<()> {
+    let mut backoff = Backoff::new(session.timeout);
+    loop {
+        session.refresh(None)?;
+        let is_led = |it: &Partition| state(session, it).is_some_and(|it| it.leader_id == id);
+        let mut led = plan.iter_mut().filter(|it| it.1.is_ok() && is_led(it.0)).peekable();
+        if led.peek().is_none() {
+            break;
+        }
+        let error = unavailable(format!("broker {id} still leads; no other replica can take over"));
+        if let Err(error) = backoff.after(error) {
+            led.for_each(|(_, order)| *order = Err(error.clone()));
+            break;
+        }
+    }
+    await_partitions(session, &|key, it| {
+        it.leader_id != id || !matches!(plan.get(key), Some(Ok(_)))
+    });
+    Ok(())
+}
+
+/// Waits briefly until every broker shows all partitions as expected.
+fn await_partitions(
+    session: &mut Session,
+    is_expected: &(dyn Fn(&Partition, &MetadataResponsePartition) -> bool + Sync),
+) {
+    session.await_propagation(&metadata_request(None), &|response| {
+        response.topics.iter().all(|topic| {
+            let name = topic.name.clone().unwrap_or_default();
+            topic.partitions.iter().all(|it| is_expected(&(name.clone(), it.partition_index), it))
+        })
+    });
 }
 
 /// Orders that make the least burdened in-sync replica the leader, and put `broker` last.
@@ -231,14 +302,9 @@ fn elect(session: &mut Session, targets: &Targets) -> ByPartition<Result<&'stati
     let results = plan::in_chunks(&partitions, &mut |it| moves::elect(session, it, false));
     let outcomes = results.into_iter().map(|it| it.map(|()| "elected"));
     let outcomes = ByPartition::from_iter(partitions.into_iter().zip(outcomes));
-    session.await_propagation(&metadata_request(None), &|response| {
-        response.topics.iter().all(|topic| {
-            topic.partitions.iter().all(|it| {
-                let key = (topic.name.clone().unwrap_or_default(), it.partition_index);
-                !matches!(outcomes.get(&key), Some(Ok(_)))
-                    || it.replica_nodes == targets[&key] && it.leader_id == targets[&key][0]
-            })
-        })
+    await_partitions(session, &|key, it| {
+        !matches!(outcomes.get(key), Some(Ok(_)))
+            || it.replica_nodes == targets[key] && it.leader_id == targets[key][0]
     });
     outcomes
 }

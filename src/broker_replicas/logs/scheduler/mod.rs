@@ -125,6 +125,10 @@ impl Scheduler {
         &self.rates
     }
 
+    pub(super) fn sample(&self, directory: u16) -> DiskSample {
+        self.directories[usize::from(directory)].sample
+    }
+
     /// The next log that may seal or delete a segment. See [`FileWorkPacer::pop_spaced`].
     pub(super) fn next_maintained(
         &mut self,

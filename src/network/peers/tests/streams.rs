@@ -63,15 +63,32 @@ fn further_requests_do_not_extend_the_timeout() {
 }
 
 #[test]
-fn a_stream_that_needs_a_new_login_gets_a_new_connection() {
+fn a_stream_continues_after_a_new_login_on_its_connection() {
     let mut harness = Harness::idle(true);
-    harness.stream().unwrap();
+    let first = harness.stream().unwrap();
     harness.now = at(85);
     assert!(harness.stream().is_none());
+    harness.peers.on_time(at(85), &mut harness.effects);
+    harness.receive(&response(&first, "a"));
+    harness.answer_login(ErrorCode::NONE);
+    let held = harness.requests().remove(0);
+    harness.receive(&response(&held, "b"));
+    assert_eq!(harness.events(), ["stream: a", "stream: b"]);
+}
+
+#[test]
+fn a_silent_connection_is_replaced_once_and_the_silence_continues() {
+    let mut harness = Harness::idle(true);
+    assert_eq!(harness.peers.silence(at(0), PEER), None);
+    harness.stream().unwrap();
+    assert_eq!(harness.peers.silence(at(10), PEER), Some(Duration::ZERO));
+    harness.now = at(20);
+    harness.peers.replace_silent(at(20), PEER, &mut harness.effects);
     harness.send("next");
     harness.connect();
     harness.handshake(Some((0, 1)));
     harness.answer_login(ErrorCode::NONE);
-    harness.answer_only::<DescribeClusterRequest>(Default::default());
-    assert_eq!(harness.events(), ["stream: Disconnected", "connected", "next: "]);
+    harness.peers.replace_silent(at(30), PEER, &mut harness.effects);
+    assert_eq!(harness.events(), ["stream: TimedOut", "connected"]);
+    assert_eq!(harness.peers.silence(at(40), PEER), Some(Duration::from_millis(30)));
 }

@@ -1,0 +1,52 @@
+//! Answers the quorum shard's health checks, and sends clients away (decision 0088).
+
+use base::Instant;
+use broker_replicas::context::Context;
+use broker_replicas::mail::Requester;
+use protocol::health::{OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL};
+use shard_messages::{HealthCheck, Reply, ShardHealth};
+
+use super::Router;
+
+/// What the shard remembers between two checks.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    /// The bytes received and sent since the last one.
+    pub(crate) traffic_bytes: u64,
+    last_at: Instant,
+    /// Since when they have run without a pause.
+    awake_since: Instant,
+}
+
+impl Router {
+    pub(super) fn check_health(
+        &mut self,
+        cx: &mut Context<'_>,
+        by: Requester,
+        check: &HealthCheck,
+    ) {
+        let (now, checks) = (cx.now.mono, &mut self.checks);
+        if now.since(std::mem::replace(&mut checks.last_at, now)) > OBSERVER_PAUSE {
+            checks.awake_since = now;
+        }
+        let observed = now.since(checks.awake_since);
+        let mut health = Box::new(ShardHealth {
+            is_saturated: self.busy_time.is_saturated(),
+            traffic_bytes: std::mem::take(&mut checks.traffic_bytes),
+            leaders: self.fetcher.check_leaders(cx, &mut self.client, observed, check.may_act),
+            ..ShardHealth::default()
+        });
+        self.replicas.check_health(cx, check, &mut health);
+        // What it has waited for during its own pause may be next in its queue.
+        health.followers.retain(|it| it.time <= observed || observed > PEER_TIMEOUT);
+        health.stalls.iter_mut().for_each(|stall| *stall = observed.min(*stall));
+        health.keep_medians();
+        cx.reply(by, Reply::Health(health));
+        self.client.abandon_demoted(cx, 2 * REPORT_INTERVAL);
+        if check.disconnects_clients {
+            self.handlers.dismiss_clients(cx);
+        } else if cx.image.is_some_and(|it| it.demotion(cx.setup.node).is_some()) {
+            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Moves leadership off demoted replicas, and takes the unhealthy ones out of their ISRs.
+//!
+//! | The other in-sync replicas that are healthy and not about to stop | Result |
+//! |---|---|
+//! | reach `min.insync.replicas`, and are at least two | It leaves the ISR. |
+//! | are fewer | It stays, and hands over unless it could not follow. |
+//! | are none | Nothing changes. |
+
+use base::{NodeId, SortedMap};
+use metadata::{Cause, Image, Partition};
+
+use crate::elections::ELECTIONS_PER_BATCH_MAX;
+use crate::partition_change::{Election, PartitionChange};
+use crate::safe_stop::{PermittedStops, default_min_isr, topic_min_isr};
+use crate::{Params, Proposal};
+
+/// Whether a leader may lose a follower yet.
+type MayRemove<'a> = &'a dyn Fn(NodeId, NodeId) -> bool;
+
+struct Planner<'a> {
+    image: &'a Image,
+    stops: PermittedStops<'a>,
+    may_remove: MayRemove<'a>,
+    /// The partitions that each broker leads in the current topic, and has gained in this batch.
+    loads: SortedMap<NodeId, (usize, usize)>,
+}
+
+/// One batch of changes. Responds whether more may remain.
+pub(super) fn partition_changes(
+    params: &Params,
+    image: &Image,
+    static_min_isr: u32,
+    may_remove: MayRemove<'_>,
+) -> Proposal<bool> {
+    let is_demoted = |id: &NodeId| image.is_in_maintenance(*id) || image.demotion(*id).is_some();
+    if !image.alive_brokers().any(|it| is_demoted(&it.id)) {
+        return Proposal::no_records(false);
+    }
+    let is_affected = |it: &Partition| {
+        let is_unhealthy = |id: &NodeId| image.replica_demotion(*id, it).is_some();
+        it.leader != NodeId::NONE
+            && (image.is_in_maintenance(it.leader) || it.isr.iter().any(is_unhealthy))
+    };
+    let (stops, loads, mut records) = (PermittedStops::of(image), SortedMap::new(), Vec::new());
+    let mut planner = Planner { image, stops, may_remove, loads };
+    let default = default_min_isr(params, image, static_min_isr);
+    for topic in image.topics().values() {
+        let mut affected = topic.partitions.iter().filter(|it| is_affected(it.1)).peekable();
+        if affected.peek().is_none() {
+            continue;
+        }
+        let min_isr = topic_min_isr(image, topic, default);
+        planner.loads.values_mut().for_each(|load| load.0 = 0);
+        topic.partitions.values().for_each(|it| planner.loads.entry(it.leader).or_default().0 += 1);
+        for (index, partition) in affected {
+            let Some((leader, isr)) = planner.plan(partition, min_isr) else { continue };
+            let mut change = PartitionChange::new(params, image, topic, *index, partition);
+            (change.election, change.isr) = (Election::Successor(leader), isr);
+            records.extend(change.versioned());
+            if records.len() >= ELECTIONS_PER_BATCH_MAX.count(params.tuning) {
+                return Proposal::new(records, true);
+            }
+        }
+    }
+    Proposal::new(records, false)
+}
+
+impl Planner<'_> {
+    /// The new leader and ISR, unless both stay.
+    fn plan(&mut self, it: &Partition, min_isr: usize) -> Option<(NodeId, Vec<NodeId>)> {
+        let image = self.image;
+        let is_reliable = |id: &NodeId| {
+            image.replica_demotion(*id, it).is_none()
+                && image.broker(*id).is_some_and(|broker| broker.is_active())
+                && !self.stops.has(*id)
+        };
+        let reliable = || it.replicas.iter().filter(|id| it.isr.contains(id) && is_reliable(id));
+        // A reassignment can complete at any time, which swaps these replicas.
+        let leaving = reliable().filter(|id| it.removing_replicas.contains(id)).count();
+        let joining = it.adding_replicas.iter().filter(|id| !it.isr.contains(id)).count();
+        let has_spare = reliable().count() - leaving.saturating_sub(joining) >= min_isr.max(2);
+        let leaves = |leader, id| {
+            has_spare && image.replica_demotion(id, it).is_some() && (self.may_remove)(leader, id)
+        };
+        let rank = |id| image.election_rank(id, it);
+        let cause = image.replica_demotion(it.leader, it).map(|it| it.cause);
+        let can_follow = !matches!(cause, Some(Cause::Leaders | Cause::Metadata));
+        let successor = reliable()
+            .copied()
+            .filter(|id| rank(*id) < rank(it.leader) && (can_follow || leaves(*id, it.leader)))
+            .min_by_key(|id| {
+                let load = self.loads.get(id).copied().unwrap_or_default();
+                (rank(*id), it.replicas.first() != Some(id), load)
+            });
+        let (leader, mut isr) = (successor.unwrap_or(it.leader), it.isr.clone());
+        isr.retain(|id| *id == leader || !leaves(leader, *id));
+        if let Some(successor) = successor {
+            let load = self.loads.entry(successor).or_default();
+            *load = (load.0 + 1, load.1 + 1);
+        }
+        (successor.is_some() || isr != it.isr).then_some((leader, isr))
+    }
+}

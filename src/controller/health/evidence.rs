@@ -1,0 +1,79 @@
+//! The latest health report of each broker.
+
+use base::{Duration, Instant, NodeId, SortedMap};
+use metadata::Image;
+use protocol::health::{HealthReport, REPORT_INTERVAL};
+
+/// A report is evidence until the next one is this late.
+const LATENESS_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Heartbeat {
+    epoch: i64,
+    at: Instant,
+    /// `None` from Kafka and earlier releases.
+    report: Option<HealthReport>,
+}
+
+#[derive(Debug)]
+pub(super) struct Evidence {
+    activated_at: Instant,
+    latest: SortedMap<NodeId, Heartbeat>,
+}
+
+impl Evidence {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { activated_at: now, latest: SortedMap::new() }
+    }
+
+    pub(super) fn record(
+        &mut self,
+        at: Instant,
+        (broker, epoch): (NodeId, i64),
+        report: Option<HealthReport>,
+    ) {
+        self.latest.insert(broker, Heartbeat { epoch, at, report });
+    }
+
+    /// Forgets replaced processes, and fenced brokers that do not report.
+    pub(super) fn retain_registered(&mut self, image: &Image) {
+        self.latest.retain(|id, it| {
+            let broker = image.broker(*id).filter(|broker| broker.epoch == it.epoch);
+            broker.is_some_and(|broker| !broker.fenced || it.report.is_some())
+        });
+    }
+
+    /// Whether every broker that sends heartbeats also reports.
+    pub(super) fn is_complete(&self) -> bool {
+        self.latest.values().all(|it| it.report.is_some())
+    }
+
+    pub(super) fn fresh(&self, now: Instant, broker: NodeId) -> Option<&HealthReport> {
+        self.report(broker).filter(|_| self.lateness(now, broker) < LATENESS_MAX)
+    }
+
+    /// The time since the broker's last heartbeat, or since this controller became active.
+    pub(super) fn silence(&self, now: Instant, broker: NodeId) -> Duration {
+        now.since(self.latest.get(&broker).map_or(self.activated_at, |it| it.at))
+    }
+
+    /// By how much the broker's next heartbeat is overdue.
+    pub(super) fn lateness(&self, now: Instant, broker: NodeId) -> Duration {
+        let interval = self.report(broker).map_or(REPORT_INTERVAL, |it| it.interval);
+        self.silence(now, broker).saturating_sub(interval)
+    }
+
+    /// For how long the operator has allowed the followers of this leader to lag.
+    pub(super) fn lag_time(&self, leader: NodeId) -> Duration {
+        self.report(leader).map_or(Duration::MAX, |it| it.lag_time)
+    }
+
+    /// The highest `min.insync.replicas` in any broker's file.
+    pub(super) fn static_min_isr(&self) -> u32 {
+        self.latest.values().filter_map(|it| Some(it.report.as_ref()?.min_isr)).max().unwrap_or(0)
+    }
+
+    fn report(&self, broker: NodeId) -> Option<&HealthReport> {
+        self.latest.get(&broker)?.report.as_ref()
+    }
+}

@@ -1,0 +1,70 @@
+//! The result of a diagnosis, and the count of witnesses behind it.
+
+use std::fmt;
+
+use base::{Duration, NodeId, SortedMap, Uuid};
+use metadata::{Broker, Cause, DEMOTED_DIRECTORIES_MAX};
+
+const NAMED_MAX: usize = 4;
+
+pub(super) type Findings = SortedMap<NodeId, Finding>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) cause: Cause,
+    /// Empty for the whole broker.
+    pub(super) directories: Vec<Uuid>,
+    pub(super) evidence: String,
+}
+
+/// What the witnesses say about one subject. It is displayed as the names of the accusers.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub(super) accusers: Vec<NodeId>,
+    pub(super) defenders: usize,
+    /// The shortest wait of an accuser.
+    pub(super) wait: Duration,
+}
+
+impl Finding {
+    pub(super) fn new(cause: Cause, evidence: String) -> Self {
+        Self { cause, directories: Vec::new(), evidence }
+    }
+
+    /// Limits it to these directories, if they are few and the broker has others.
+    pub(super) fn within(mut self, broker: &Broker, directories: Vec<Uuid>) -> Self {
+        let is_part = directories.len() <= DEMOTED_DIRECTORIES_MAX
+            && directories.len() < broker.directories.len()
+            && directories.iter().all(|it| broker.directories.contains(it));
+        self.directories = if is_part { directories } else { Vec::new() };
+        self
+    }
+}
+
+impl Tally {
+    pub(super) fn accuse(&mut self, witness: NodeId, wait: Duration) {
+        self.wait = if self.accusers.is_empty() { wait } else { self.wait.min(wait) };
+        if !self.accusers.contains(&witness) {
+            self.accusers.push(witness);
+        }
+    }
+
+    /// Whether there are this many accusers, and they are more than two thirds of the witnesses.
+    /// A zone that has lost its link to another is no such majority.
+    pub(super) fn convicts(&self, accusers_min: usize) -> bool {
+        self.accusers.len() >= accusers_min && self.accusers.len() > 2 * self.defenders
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.accusers[..] {
+            [only] => write!(formatter, "broker {only}"),
+            many if many.len() > NAMED_MAX => write!(formatter, "{} brokers", many.len()),
+            few => {
+                let names = Vec::from_iter(few.iter().map(NodeId::to_string));
+                write!(formatter, "brokers {}", names.join(" and "))
+            }
+        }
+    }
+}

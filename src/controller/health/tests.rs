@@ -1,0 +1,212 @@
+//! Reports go in, and verdicts and partition changes come out.
+
+use base::{PartitionIndex, Uuid};
+use metadata::{Cause, Provenance, ids_of};
+use protocol::health::{AckTime, DirectoryProgress, REPORT_INTERVAL};
+use protocol::{BrokerRegistrationChangeRecord, ConfigRecord, PartitionRecord, TopicRecord};
+
+use super::*;
+use crate::outcome::v0;
+use crate::safe_stop::PERMISSIONS_RESOURCE;
+use crate::tests::harness::{after, directory, image_with_brokers, params};
+
+const TOPIC: Uuid = Uuid([7; 16]);
+
+struct World {
+    now: Instant,
+    params: Params,
+    image: Image,
+    health: BrokerHealth,
+}
+
+impl World {
+    /// Brokers from 1 on, and a topic whose partitions have these replicas, all in sync.
+    fn new(brokers: i32, min_isr: u8, partitions: &[&[i32]]) -> Self {
+        let image = image_with_brokers(&Vec::from_iter((1..=brokers).map(|id| (id, None, false))));
+        let (now, params) = (Instant::ZERO, params());
+        let health = BrokerHealth::new(now, &params, &image, image.provenance().last_epoch);
+        let mut world = Self { now, params, image, health };
+        world.apply(TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() });
+        world.apply(ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: "t".into(),
+            name: "min.insync.replicas".into(),
+            value: Some(min_isr.to_string().into()),
+            ..Default::default()
+        });
+        for (partition_id, replicas) in (0..).zip(partitions) {
+            world.apply(PartitionRecord {
+                partition_id,
+                topic_id: TOPIC,
+                replicas: replicas.to_vec(),
+                isr: replicas.to_vec(),
+                directories: replicas.iter().map(|id| directory(*id)).collect(),
+                leader: replicas[0],
+                ..Default::default()
+            });
+        }
+        world
+    }
+
+    fn apply(&mut self, record: impl Into<metadata::Record>) {
+        self.image = after(&self.image, &[v0(record)]);
+    }
+
+    fn store(&mut self, resource: &str, list: &str) {
+        self.image = after(&self.image, &stored_lists::records(resource, list));
+    }
+
+    /// `fill` gets each broker and the time since this call. A zero interval omits the report.
+    fn run(&mut self, seconds: u32, fill: impl Fn(i32, Duration, &mut HealthReport)) {
+        for tick in 1..=2 * seconds {
+            self.now = self.now + REPORT_INTERVAL;
+            for it in self.image.brokers().values() {
+                let mut report = HealthReport { interval: REPORT_INTERVAL, ..Default::default() };
+                fill(it.id.0, REPORT_INTERVAL * tick, &mut report);
+                let (broker_id, broker_epoch) = (it.id.0, it.epoch);
+                let mut request =
+                    BrokerHeartbeatRequest { broker_id, broker_epoch, ..Default::default() };
+                if !report.interval.is_zero() {
+                    report.write(&mut request.unknown_tags);
+                }
+                self.health.on_heartbeat(self.now, &self.image, &request, &mut Default::default());
+            }
+            while self.health.next_timer(&self.image).unwrap() <= self.now {
+                self.image =
+                    after(&self.image, &self.health.poll(self.now, &self.params, &self.image));
+            }
+        }
+    }
+
+    fn stall(&mut self, seconds: u32, brokers: &[i32]) {
+        self.run(seconds, |id, time, it| it.shard_stall = time * u32::from(brokers.contains(&id)));
+    }
+
+    fn verdicts(&self) -> Vec<(i32, Cause, bool)> {
+        self.image.demotions().map(|it| (it.broker.0, it.cause, it.is_enforced)).collect()
+    }
+
+    fn state(&self, index: i32) -> (i32, Vec<i32>) {
+        let it = self.image.partition(TOPIC, PartitionIndex(index)).unwrap();
+        (it.leader.0, ids_of(&it.isr))
+    }
+}
+
+#[test]
+fn a_demoted_replica_leaves_only_an_isr_that_stays_writable_and_redundant() {
+    let cases: [(u8, &[i32], i32, &[i32]); 5] = [
+        (2, &[1, 2, 3], 2, &[2, 3]),
+        (2, &[3, 2, 1], 3, &[3, 2]),
+        (3, &[1, 2, 3], 2, &[1, 2, 3]),
+        (1, &[1, 2], 2, &[1, 2]),
+        (1, &[1], 1, &[1]),
+    ];
+    for (min_isr, replicas, leader, isr) in cases {
+        let mut world = World::new(3, min_isr, &[replicas]);
+        world.stall(4, &[1]);
+        assert_eq!(world.verdicts(), []);
+        world.stall(5, &[1]);
+        assert_eq!(world.state(0), (leader, isr.to_vec()), "{min_isr} {replicas:?}");
+        assert!(crate::balance_leaders(&world.params, &world.image).records.is_empty());
+    }
+}
+
+#[test]
+fn nobody_is_demoted_when_many_suffer_or_for_being_the_last_to_recover() {
+    let mut world = World::new(6, 2, &[]);
+    world.run(22, |id, time, it| {
+        it.shard_stall = time * u32::from(id == 1 || id <= 3 && time.as_secs() < 20);
+    });
+    assert_eq!(world.verdicts(), []);
+    world.stall(6, &[1, 2]);
+    assert_eq!(world.verdicts(), [(1, Cause::Shard, true), (2, Cause::Shard, true)]);
+    world.stall(6, &[3]);
+    assert_eq!(world.verdicts()[2], (3, Cause::Shard, false));
+}
+
+#[test]
+fn a_broker_that_may_stop_counts_against_the_limit_and_is_no_spare() {
+    for (brokers, leader) in [(3, 1), (4, 3)] {
+        let mut world = World::new(brokers, 2, &[&[1, 2, 3]]);
+        world.store(PERMISSIONS_RESOURCE, "2::");
+        world.stall(6, &[1]);
+        assert_eq!(world.verdicts(), [(1, Cause::Shard, brokers == 4)]);
+        assert_eq!(world.state(0), (leader, vec![1, 2, 3]));
+    }
+}
+
+#[test]
+fn a_stalled_directory_demotes_only_its_replicas() {
+    for (stalled, leader) in [(directory(1), 2), (directory(9), 1)] {
+        let mut world = World::new(3, 2, &[&[1, 2, 3]]);
+        world.apply(BrokerRegistrationChangeRecord {
+            broker_id: 1,
+            broker_epoch: 101,
+            log_dirs: vec![directory(1), directory(9)],
+            ..Default::default()
+        });
+        world.run(6, |id, stall, it| {
+            let progress = DirectoryProgress { id: stalled, path: "/d".into(), stall };
+            it.directories.extend((id == 1).then_some(progress));
+        });
+        let sentence = world.image.demotions().next().unwrap().to_string();
+        assert_eq!(sentence, "broker 1 is partly demoted: writes waited 5.0 s for /d");
+        assert_eq!(world.state(0).0, leader);
+    }
+}
+
+#[test]
+fn a_follower_is_slow_only_by_comparison_with_its_past_and_its_peers_at_the_same_load() {
+    // Broker 3's time as brokers 1 and 2 see it, the fastest follower's, and its traffic.
+    let cases = [
+        ("it has slowed down", ([2, 2], 2, 100), ([300, 300], 2, 100), true),
+        ("it is distant", ([300, 300], 2, 100), ([300, 300], 2, 100), false),
+        ("all are slow", ([2, 2], 2, 100), ([300, 300], 200, 100), false),
+        ("one link is slow", ([2, 2], 2, 100), ([300, 2], 2, 100), false),
+        ("its load has risen", ([2, 2], 2, 20), ([300, 300], 2, 100), false),
+        ("it is the busiest", ([2, 2], 2, 900), ([300, 300], 2, 900), false),
+    ];
+    for (case, before, later, is_slow) in cases {
+        let mut world = World::new(3, 2, &[]);
+        for (times, fastest, traffic) in [before, later] {
+            world.run(30, |id, _, it| {
+                it.traffic = if id == 3 { traffic } else { 100 };
+                it.followers.extend(times.get(id as usize - 1).map(|time| AckTime {
+                    node: NodeId(3),
+                    directory: directory(3),
+                    time: millis(*time),
+                    is_pending: false,
+                    fastest: millis(fastest),
+                }));
+            });
+        }
+        assert_eq!(world.verdicts(), vec![(3, Cause::Slow, true); is_slow.into()], "{case}");
+    }
+}
+
+#[test]
+fn a_verdict_counts_only_under_a_controller_that_has_adopted_it_and_among_brokers_that_report() {
+    let mut world = World::new(3, 2, &[]);
+    world.stall(6, &[1]);
+    world.image.set_provenance(Provenance { last_epoch: 5, ..Default::default() });
+    assert_eq!(world.verdicts(), []);
+    world.health = BrokerHealth::new(world.now, &world.params, &world.image, 5);
+    world.stall(1, &[]);
+    assert_eq!(world.verdicts(), [(1, Cause::Shard, true)]);
+    world.run(1, |id, _, it| it.interval *= u32::from(id != 3));
+    assert_eq!(world.image.stored_demotions().count(), 0);
+}
+
+#[test]
+fn maintenance_spreads_the_leaders_keeps_the_isrs_and_is_passed_over_in_a_failover() {
+    let mut world = World::new(3, 2, &[&[1, 2, 3], &[1, 2, 3]]);
+    world.store(&balancer::records::maintenance_resource(NodeId(1), 0), "orders");
+    world.stall(1, &[]);
+    assert_eq!([world.state(0), world.state(1)], [(2, vec![1, 2, 3]), (3, vec![1, 2, 3])]);
+    for (failed, leader) in [(2, 3), (3, 1)] {
+        let request = protocol::UnregisterBrokerRequest { broker_id: failed, ..Default::default() };
+        let proposal = crate::unregister_broker(&world.params, &world.image, &request);
+        world.image = after(&world.image, &proposal.records);
+        assert_eq!(world.state(0).0, leader);
+    }
+}

@@ -1,0 +1,198 @@
+//! Collects the broker's health reports, and notices when it is cut off (decision 0088).
+//!
+//! This shard writes to no log directory but that of the metadata log, and never waits for a data
+//! shard's reply. A report therefore gets out while either is stuck.
+
+mod probes;
+
+use base::{Duration, Instant, NodeId, ShardId, Token, millis};
+use io_api::Effects;
+use metadata::Image;
+use protocol::health::{
+    DemotionMode, DirectoryProgress, HealthReport, OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL,
+    STALL_TIMEOUT,
+};
+use shard_messages::{HealthCheck, Message, Request, ShardHealth};
+
+pub(crate) use self::probes::ListenerProbes;
+use crate::params::QuorumParams;
+
+/// How long a report waits for the data shards. A later reply goes into the next one.
+const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
+/// Clients that reach no other broker can still read between two disconnects.
+const DISCONNECT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What the other components know.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Situation<'a> {
+    pub(crate) image: &'a Image,
+    pub(crate) mode: DemotionMode,
+    /// When a controller last accepted a heartbeat.
+    pub(crate) heard_at: Instant,
+    /// Since when the metadata log has waited for its disk.
+    pub(crate) waiting_since: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(crate) struct HealthMonitor {
+    /// The parts of a report that never change.
+    template: HealthReport,
+    /// For how long the controller may be silent.
+    controller_timeout: Duration,
+    probes: ListenerProbes,
+    /// When each data shard got the check to which it has not replied.
+    awaited: Vec<Option<Instant>>,
+    collected: ShardHealth,
+    checked_at: Instant,
+    is_collecting: bool,
+    /// Since when this shard has run without a pause.
+    awake_since: Instant,
+    /// When a controller's host last refused a connection.
+    refused_at: Instant,
+    silent_peers: Vec<NodeId>,
+    /// Set while other brokers have probably taken over: when clients are disconnected next.
+    disconnect_at: Option<Instant>,
+}
+
+/// The report of a broker that has measured nothing.
+pub(crate) fn empty_report(params: &QuorumParams) -> HealthReport {
+    let config = &params.config;
+    let min_isr = config.settings().get("min.insync.replicas").and_then(config::Value::to_text);
+    let directories = params.log_directories.iter().map(|(path, id)| DirectoryProgress {
+        id: *id,
+        path: path.display().to_string(),
+        stall: Duration::ZERO,
+    });
+    HealthReport {
+        lag_time: millis(config.simple.replica_lag_time_max_ms)
+            * u32::from(config.is_set("replica.lag.time.max.ms")),
+        min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(1),
+        directories: directories.collect(),
+        ..HealthReport::default()
+    }
+}
+
+impl HealthMonitor {
+    pub(crate) fn new(params: &QuorumParams) -> Self {
+        let (config, simple) = (&params.config, &params.config.simple);
+        let keys = ["broker.session.timeout.ms", "broker.heartbeat.interval.ms"];
+        Self {
+            template: empty_report(params),
+            controller_timeout: match keys.iter().any(|key| config.is_set(key)) {
+                true => STALL_TIMEOUT
+                    .max(millis(simple.broker_session_timeout_ms))
+                    .max(2 * millis(simple.broker_heartbeat_interval_ms)),
+                false => STALL_TIMEOUT,
+            },
+            probes: ListenerProbes::new(config),
+            awaited: vec![None; params.data_shards.into()],
+            collected: ShardHealth::default(),
+            checked_at: Instant::ZERO,
+            is_collecting: false,
+            awake_since: Instant::ZERO,
+            refused_at: Instant::ZERO,
+            silent_peers: Vec::new(),
+            disconnect_at: None,
+        }
+    }
+
+    pub(crate) fn probes(&mut self) -> &mut ListenerProbes {
+        &mut self.probes
+    }
+
+    /// A refusal shows that the controller is down, and that this node's network is not.
+    pub(crate) fn on_controller_refused(&mut self, now: Instant) {
+        self.refused_at = now;
+    }
+
+    pub(crate) fn on_reply(&mut self, shard: ShardId, health: ShardHealth) {
+        self.awaited[usize::from(shard.0)] = None;
+        let all = &mut self.collected;
+        all.is_saturated |= health.is_saturated;
+        all.has_abandoned |= health.has_abandoned;
+        all.traffic_bytes += health.traffic_bytes;
+        all.leaders.extend(health.leaders);
+        all.followers.extend(health.followers);
+        all.stalls.resize(self.template.directories.len(), Duration::ZERO);
+        all.stalls.iter_mut().zip(health.stalls).for_each(|(all, one)| *all = one.max(*all));
+    }
+
+    /// When [`Self::poll`] is due.
+    pub(crate) fn next_timer(&self) -> Instant {
+        self.checked_at + if self.is_collecting { COLLECTION_TIMEOUT } else { REPORT_INTERVAL }
+    }
+
+    /// Checks the data shards, and returns each report once. Call it while reports are wanted.
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        situation: Situation<'_>,
+        effects: &mut Effects<Message>,
+    ) -> Option<HealthReport> {
+        let is_complete = self.is_collecting && self.awaited.iter().all(Option::is_none);
+        if now < self.next_timer() && !is_complete {
+            return None;
+        }
+        if now.since(self.checked_at) > OBSERVER_PAUSE {
+            self.awake_since = now;
+        }
+        if std::mem::take(&mut self.is_collecting) {
+            return Some(self.report(now, situation));
+        }
+        (self.checked_at, self.is_collecting) = (now, true);
+        self.probes.advance(now, situation.image, effects);
+        let check = self.next_check(now, situation);
+        for (shard, since) in (0..).zip(&mut self.awaited).filter(|it| it.1.is_none()) {
+            *since = Some(now);
+            let body = Request::Health(Box::new(check.clone()));
+            effects.request(ShardId(shard), Message::Request { id: Token::NONE, body });
+        }
+        None
+    }
+
+    fn next_check(&mut self, now: Instant, situation: Situation<'_>) -> HealthCheck {
+        let may_act = situation.mode == DemotionMode::Act;
+        let contact = situation.heard_at.max(self.refused_at);
+        let is_cut_off = may_act
+            && (self.observed(now, Some(contact)) >= self.controller_timeout
+                || self.observed(now, situation.waiting_since) >= STALL_TIMEOUT);
+        let disconnects_clients = is_cut_off && self.disconnect_at.is_some_and(|at| at <= now);
+        if disconnects_clients {
+            self.disconnect_at = Some(now + DISCONNECT_INTERVAL);
+        }
+        let cut_off = is_cut_off.then(|| self.silent_peers.clone());
+        HealthCheck { may_act, cut_off, disconnects_clients }
+    }
+
+    fn report(&mut self, now: Instant, situation: Situation<'_>) -> HealthReport {
+        let mut all = std::mem::take(&mut self.collected);
+        all.keep_medians();
+        self.silent_peers =
+            all.leaders.iter().filter(|it| it.1 >= PEER_TIMEOUT).map(|it| it.0).collect();
+        match (self.disconnect_at, all.has_abandoned) {
+            (None, true) => tracing::error!(
+                "the broker gets no metadata and has lost its followers; sending clients away"
+            ),
+            (Some(_), false) => tracing::info!("the broker no longer sends clients away"),
+            _ => {}
+        }
+        self.disconnect_at = all.has_abandoned.then(|| self.disconnect_at.unwrap_or(now));
+        let mut report = HealthReport {
+            is_saturated: all.is_saturated,
+            traffic: (all.traffic_bytes as f32 / 1024.0 / REPORT_INTERVAL.as_secs_f32()) as u32,
+            shard_stall: self.observed(now, self.awaited.iter().flatten().min().copied()),
+            metadata_stall: self.observed(now, situation.waiting_since),
+            leaders: all.leaders,
+            followers: all.followers,
+            listeners: self.probes.results(|since| self.observed(now, since)),
+            ..self.template.clone()
+        };
+        report.directories.iter_mut().zip(all.stalls).for_each(|(it, stall)| it.stall = stall);
+        report
+    }
+
+    /// The length of a wait, without the part that precedes a pause of this shard.
+    fn observed(&self, now: Instant, since: Option<Instant>) -> Duration {
+        now.since(since.unwrap_or(now).max(self.awake_since))
+    }
+}

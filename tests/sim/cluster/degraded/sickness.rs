@@ -1,0 +1,179 @@
+//! The faults of one broker, each with the bound on a write's wait.
+
+use base::{Duration, NodeId};
+use sim_driver::{Delay, Direction, DirectoryFault, Link, Route};
+
+use super::watch::{Watch, partitions};
+use crate::cluster::limits::pick;
+use crate::cluster::plan::ZONES;
+use crate::fault::Fault;
+use crate::node::{PEER_PORT, PORT};
+use crate::violation::{Violation, ensure};
+
+const METADATA_DIRECTORY: &str = "/data/__cluster_metadata-0";
+const fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+/// Longer than any bound.
+const FAULT_TIME: Duration = seconds(17);
+/// After this time, a broker that is only slow must no longer delay writes.
+const GRACE: Duration = seconds(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sickness {
+    HostVanishes,
+    ZoneVanishes,
+    DiskHangs,
+    ShardHangs,
+    StopWithHungShard,
+    MetadataDiskHangs,
+    FollowersCutOff,
+    LeadersCutOff,
+    ConnectionsGoSilent,
+    ClientPortBlocked,
+    SlowLink,
+    LossyLink,
+    SlowDisk,
+    KeepsPausing,
+    PlannedRestarts,
+}
+
+impl Sickness {
+    /// Any fifteen consecutive seeds cover all kinds.
+    pub(super) fn of(seed: u64) -> Self {
+        use Sickness::*;
+        let all = [
+            [HostVanishes, ZoneVanishes, DiskHangs, ShardHangs, StopWithHungShard],
+            [MetadataDiskHangs, FollowersCutOff, LeadersCutOff, ConnectionsGoSilent, SlowLink],
+            [ClientPortBlocked, LossyLink, SlowDisk, KeepsPausing, PlannedRestarts],
+        ];
+        all.as_flattened()[seed as usize % all.as_flattened().len()]
+    }
+
+    pub(super) fn run(self, watch: &mut Watch<'_>) -> Result<(), Violation> {
+        let node = pick(&mut watch.rng, &watch.plan.brokers());
+        watch.sick = vec![node];
+        let is_voter = watch.plan.members[node].is_controller;
+        let bound = match self {
+            Self::HostVanishes | Self::ZoneVanishes => {
+                if self == Self::ZoneVanishes {
+                    watch.sick = (node % ZONES..watch.plan.members.len()).step_by(ZONES).collect();
+                }
+                for node in watch.sick.clone() {
+                    watch.run.inject(Fault::Isolate(node, FAULT_TIME))?;
+                }
+                if is_voter || self == Self::ZoneVanishes { 7 } else { 5 }
+            }
+            Self::DiskHangs => {
+                delay_syncs(watch, node, watch.plan.last_directory(), FAULT_TIME)?;
+                if is_voter { 12 } else { 10 }
+            }
+            Self::ShardHangs => {
+                let shards = watch.plan.members[node].data_shards;
+                let core = watch.rng.below(shards.into()) as usize;
+                watch.world().block_core(node, core, FAULT_TIME);
+                10
+            }
+            Self::StopWithHungShard => {
+                watch.world().block_core(node, 0, FAULT_TIME);
+                watch.run.begin_stop(node);
+                return watch.until(seconds(5), |run| run.exit(node).is_some());
+            }
+            Self::FollowersCutOff | Self::ClientPortBlocked => {
+                let (port, bound) =
+                    if self == Self::FollowersCutOff { (PEER_PORT, 10) } else { (PORT, 15) };
+                watch.world().block_port(node, port, FAULT_TIME);
+                bound
+            }
+            Self::LeadersCutOff => {
+                for server in watch.plan.brokers() {
+                    let direction = Direction::Requests;
+                    let route = Route { client: node, server, port: PEER_PORT, direction };
+                    watch.run.inject(Fault::DelayRoute(route, FAULT_TIME))?;
+                }
+                5
+            }
+            Self::ConnectionsGoSilent => {
+                watch.world().silence_connections(node, PEER_PORT, FAULT_TIME);
+                5
+            }
+            Self::MetadataDiskHangs => return hang_metadata_disk(watch, node),
+            Self::SlowLink | Self::LossyLink | Self::SlowDisk => {
+                return self.slow_down(watch, node);
+            }
+            Self::KeepsPausing => return keep_pausing(watch, node),
+            Self::PlannedRestarts => return restart_in_turn(watch),
+        };
+        watch.pass(FAULT_TIME, seconds(bound))
+    }
+
+    fn slow_down(self, watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
+        let delay = Duration::from_millis(500 + watch.rng.below(300));
+        match self {
+            Self::SlowLink => {
+                watch.world().set_link(node, Link { distance: delay / 2, loss_percent: 0 });
+            }
+            Self::LossyLink => {
+                watch.world().set_link(node, Link { distance: Duration::ZERO, loss_percent: 25 });
+            }
+            _ => delay_syncs(watch, node, "/", delay)?,
+        }
+        watch.pass(GRACE, seconds(10))?;
+        // The simulated disks and cores of the healthy brokers can take a fifth of a second too.
+        ensure_unused(watch, node)?;
+        watch.pass(seconds(5), seconds(1))?;
+        watch.world().set_link(node, Link::default());
+        Ok(())
+    }
+}
+
+fn delay_syncs(
+    watch: &mut Watch<'_>,
+    node: usize,
+    directory: &'static str,
+    delay: Duration,
+) -> Result<(), Violation> {
+    let delay = Delay::us(delay.as_micros() as u64, delay.as_micros() as u64);
+    watch.run.inject(Fault::Directory(node, directory, Some(DirectoryFault::SlowSyncs(delay))))
+}
+
+/// No write depends on the node.
+fn ensure_unused(watch: &Watch<'_>, node: usize) -> Result<(), Violation> {
+    let (image, id) = (watch.run.env.image(), NodeId(node as i32 + 1));
+    let topic = image.topic_by_name(&watch.run.workload.1.state.topics[0].name);
+    let mut written = topic.into_iter().flat_map(|it| it.partitions.values());
+    let used = written.find(|it| it.isr.contains(&id));
+    ensure(used.is_none(), || format!("a write waits for sick broker {id}: {used:?}"))
+}
+
+/// The broker would not learn of an election, so it must leave the ISRs.
+fn hang_metadata_disk(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
+    delay_syncs(watch, node, METADATA_DIRECTORY, FAULT_TIME)?;
+    watch.pass(seconds(12), seconds(5))?;
+    ensure_unused(watch, node)
+}
+
+/// Only the first pause may delay writes.
+fn keep_pausing(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
+    for bound in [7, 1, 1] {
+        watch.run.inject(Fault::Pause(node, seconds(6)))?;
+        watch.pass(seconds(10), seconds(bound))?;
+    }
+    Ok(())
+}
+
+fn restart_in_turn(watch: &mut Watch<'_>) -> Result<(), Violation> {
+    let bound = seconds(2);
+    watch.sick.clear();
+    for _ in 0..3 {
+        let node = pick(&mut watch.rng, &watch.plan.brokers());
+        watch.run.begin_stop(node);
+        watch.until(bound, |run| run.exit(node).is_some())?;
+        let downtime = Duration::from_millis(watch.rng.below(3_000));
+        watch.pass(downtime, bound)?;
+        watch.run.start(node)?;
+        watch.until(bound, |run| partitions(&run.env.image()).all(|it| it.isr.len() == 3))?;
+        watch.pass(bound + seconds(1), bound)?;
+    }
+    Ok(())
+}

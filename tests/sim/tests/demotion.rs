@@ -1,0 +1,168 @@
+//! Sick brokers are routed around, and healthy ones are left alone (decision 0088).
+
+use base::{Duration, NodeId};
+use metadata::Cause;
+use protocol::ErrorCode;
+use sim::cluster::{Focus, run_with};
+use sim::fault::Fault;
+use sim::node::{CONTROLLER_PORT, PORT};
+use sim::planted_faults::PlantedFault;
+use sim::runner::Options;
+use sim::scripted::{Cluster, Configs, Entity, Record};
+use sim_driver::{Direction, Link, Route};
+
+const RECORD: Record<'_> = ("key", Some(b"value"));
+const CONTROLLER: usize = 3;
+
+fn run_seeds(focus: Focus, flag: &str, seeds: u64) {
+    for seed in 0..seeds {
+        match run_with(focus, Options { seed, ..Options::default() }).outcome {
+            Ok(counts) => assert!(counts.acknowledged > 100, "{counts}"),
+            Err(it) => panic!("{it}\nreplay it with: cargo xtask sim --{flag} --seed {seed}"),
+        }
+    }
+}
+
+/// Each of three brokers leads one partition.
+fn cluster(configs: Configs<'_>) -> Cluster {
+    let mut cluster = Cluster::with_brokers(3, configs);
+    let replicas: [&[usize]; 3] = [&[0, 1, 2], &[1, 2, 0], &[2, 0, 1]];
+    cluster.create_partitions("orders", &replicas, &[("min.insync.replicas", "2")]);
+    cluster.run_ms(3_000);
+    cluster
+}
+
+fn cut(cluster: &mut Cluster, routes: &[(usize, usize, u16)], seconds: u64) {
+    for &(client, server, port) in routes {
+        let route = Route { client, server, port, direction: Direction::Requests };
+        cluster.world().delay_route(route, Duration::from_secs(seconds));
+    }
+}
+
+fn pause(cluster: &mut Cluster, seconds: u64) {
+    cluster.runner.inject(Fault::Pause(0, Duration::from_secs(seconds))).unwrap();
+}
+
+/// The error of a write with `acks=1` to node 0, or `None` if it closes the connection.
+fn write_to_first(cluster: &mut Cluster) -> Option<ErrorCode> {
+    let write = cluster.begin_write_to(0, "orders", 1, RECORD);
+    Some(cluster.receive(write)?.responses[0].partition_responses[0].error_code)
+}
+
+#[test]
+fn no_kind_of_sickness_holds_a_write_beyond_its_bound() {
+    run_seeds(Focus::Degraded, "degraded", 15);
+}
+
+#[test]
+fn load_and_distance_get_nobody_demoted() {
+    run_seeds(Focus::Healthy, "healthy", 4);
+}
+
+#[test]
+fn without_demotion_a_write_exceeds_its_bound() {
+    let options = Options { planted: Some(PlantedFault::NeverDemotes), ..Options::default() };
+    let violation = run_with(Focus::Degraded, options).outcome.unwrap_err();
+    assert!(violation.0.starts_with("a write waits"), "{violation}");
+}
+
+// Tests configs (broker, dynamic): corelane.demotion.mode
+#[test]
+fn the_mode_chooses_between_acting_reporting_and_neither() {
+    for (mode, listed, leads) in [("act", 1, false), ("report", 1, true), ("off", 0, true)] {
+        let config = [("corelane.demotion.mode", mode)];
+        let mut altered = cluster(&[("corelane.demotion.mode", if leads { "act" } else { "off" })]);
+        altered.alter(Entity::AllBrokers, &config);
+        altered.run_ms(3_000);
+        for mut it in [cluster(&config), altered] {
+            pause(&mut it, 6);
+            it.run_ms(5_000);
+            let found = (it.image().demotions().count(), it.leader("orders", 0) == 0);
+            assert_eq!(found, (listed, leads), "{mode}");
+        }
+    }
+}
+
+#[test]
+fn an_explicit_session_timeout_keeps_a_silent_leader() {
+    let mut it = cluster(&[("broker.session.timeout.ms", "30000")]);
+    pause(&mut it, 25);
+    assert_eq!(it.time_until(45_000, 100, |it| it.leader("orders", 0) != 0), None);
+}
+
+#[test]
+fn an_explicit_lag_time_keeps_a_follower_and_one_that_cannot_follow_leads_until_then() {
+    let mut it = cluster(&[("replica.lag.time.max.ms", "20000")]);
+    cut(&mut it, &[(0, 1, PORT), (0, 2, PORT)], 60);
+    it.run_ms(19_000);
+    assert_eq!(it.image().demotion(NodeId(1)).map(|it| it.cause), Some(Cause::Leaders));
+    assert_eq!((it.leader("orders", 0), it.partition("orders", 1).isr.len()), (0, 3));
+    it.run_ms(6_000);
+    assert_eq!((it.partition("orders", 0).isr.len(), it.partition("orders", 1).isr.len()), (2, 2));
+}
+
+#[test]
+fn one_broken_link_has_one_witness_against_each_end() {
+    let mut it = cluster(&[]);
+    cut(&mut it, &[(0, 1, PORT), (1, 0, PORT)], 25);
+    assert_eq!(it.time_until(25_000, 100, |it| it.image().demotions().count() > 0), None);
+}
+
+#[test]
+fn the_healthy_period_doubles_with_each_relapse_up_to_a_limit() {
+    let mut it = cluster(&[]);
+    for expected in [10, 20, 40, 80, 80] {
+        it.move_leader("orders", &[0, 1, 2]);
+        it.run_ms(1_000);
+        pause(&mut it, 5);
+        it.run_ms(5_000);
+        let waited = it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
+        assert_eq!((waited + 500) / 2_000, expected / 2, "{waited} ms");
+    }
+}
+
+#[test]
+fn a_demoted_broker_rejoins_the_isrs_that_need_it_and_a_restart_ends_its_demotion() {
+    let mut it = cluster(&[]);
+    pause(&mut it, 5);
+    it.run_ms(5_500);
+    it.stop(2);
+    it.run_ms(1_500);
+    assert!(it.image().demotion(NodeId(1)).is_some());
+    assert_eq!((it.write("orders", RECORD), it.leader("orders", 0)), (0, 1));
+    it.kill(0);
+    it.start(0);
+    assert!(it.wait_until("it has ended", |it| it.image().demotions().count() == 0) < 2_000);
+}
+
+#[test]
+fn an_isolated_leader_stops_acknowledging_but_one_with_followers_goes_on() {
+    let mut it = cluster(&[]);
+    cut(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
+    for _ in 0..20 {
+        it.run_ms(1_000);
+        assert_eq!(write_to_first(&mut it), Some(ErrorCode::NONE));
+    }
+    let idle = it.connect(0);
+    it.send(idle, 3, &protocol::ApiVersionsRequest::default());
+    cut(&mut it, &[(0, 1, PORT), (0, 2, PORT), (1, 0, PORT), (2, 0, PORT)], 10);
+    it.run_ms(5_000);
+    assert_eq!(write_to_first(&mut it), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    assert!(!it.is_open(idle));
+    it.run_ms(8_000);
+    assert_eq!(write_to_first(&mut it), Some(ErrorCode::NONE));
+}
+
+#[test]
+fn a_distant_follower_catches_up_with_more_than_one_partition_limit_per_round_trip() {
+    let mut it = cluster(&[]);
+    it.stop(2);
+    let mut faults = sim_driver::FaultPlan::fault_free();
+    faults.network.window_bytes = 16 << 20;
+    it.world().set_faults(faults);
+    (0..120).for_each(|_| _ = it.write("orders", ("key", Some(&vec![0; 250_000]))));
+    it.world().set_link(2, Link { distance: Duration::from_millis(100), loss_percent: 0 });
+    it.start(2);
+    let waited = it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
+    assert!(waited < 25 * 200, "30 MB took {waited} ms");
+}
