@@ -155,13 +155,11 @@ impl BrokerHealth {
         }
         let calm = self.outage_at.map_or(Duration::MAX, |at| now.since(at));
         let mut proven = examination.diagnose(Standard::Proof { calm });
-        let is_excused = |id: &NodeId| {
-            self.evidence.fresh(now, *id).is_none()
-                && self.evidence.silence(now, *id) < self.silence_allowed
-        };
+        let is_excused = |id: &NodeId| self.evidence.is_excused(now, *id, self.silence_allowed);
         self.slowness.retain(image, |id| !calm.is_zero() && !is_excused(&id));
         let (lagging, slow) = self.slowness.diagnose(now, image);
-        if slow.len() <= demotions_max(image) {
+        let late = slow.len() + lagging.keys().filter(|id| !slow.contains_key(id)).count();
+        if late <= demotions_max(image) {
             merge(&mut proven, slow);
         }
         merge(&mut suspects, lagging);

@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, NodeId, SortedMap};
 use metadata::Image;
-use protocol::health::{HealthReport, REPORT_INTERVAL};
+use protocol::health::{HealthReport, REPORT_INTERVAL, STALL_TIMEOUT};
 
 /// A report is evidence until the next one is this late.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
@@ -11,6 +11,8 @@ const LATENESS_MAX: Duration = Duration::from_secs(1);
 struct Heartbeat {
     epoch: i64,
     at: Instant,
+    /// When it last ended a silence.
+    returned_at: Option<Instant>,
     /// `None` from Kafka and earlier releases.
     report: Option<HealthReport>,
 }
@@ -32,7 +34,11 @@ impl Evidence {
         (broker, epoch): (NodeId, i64),
         report: Option<HealthReport>,
     ) {
-        self.latest.insert(broker, Heartbeat { epoch, at, report });
+        let returned_at = match self.lateness(at, broker) >= LATENESS_MAX {
+            true => Some(at),
+            false => self.latest.get(&broker).and_then(|it| it.returned_at),
+        };
+        self.latest.insert(broker, Heartbeat { epoch, at, returned_at, report });
     }
 
     /// Forgets replaced processes, and fenced brokers that do not report.
@@ -52,8 +58,16 @@ impl Evidence {
         self.report(broker).filter(|_| self.lateness(now, broker) < LATENESS_MAX)
     }
 
+    /// Whether a silence of less than `allowed` explains what the others report of the broker.
+    /// Their reports outlast it.
+    pub(super) fn is_excused(&self, now: Instant, broker: NodeId, allowed: Duration) -> bool {
+        let returned_at = self.latest.get(&broker).and_then(|it| it.returned_at);
+        let has_returned = returned_at.is_some_and(|at| now.since(at) < STALL_TIMEOUT);
+        (has_returned || self.fresh(now, broker).is_none()) && self.silence(now, broker) < allowed
+    }
+
     /// The time since the broker's last heartbeat, or since this controller became active.
-    pub(super) fn silence(&self, now: Instant, broker: NodeId) -> Duration {
+    fn silence(&self, now: Instant, broker: NodeId) -> Duration {
         now.since(self.latest.get(&broker).map_or(self.activated_at, |it| it.at))
     }
 

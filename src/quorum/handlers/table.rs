@@ -381,9 +381,9 @@ fn broker_heartbeat(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteRes
     write(frame, |request| {
         let heartbeats = cx.active.heartbeats();
         let mut proposal = heartbeats.heartbeat(cx.now.mono, cx.params, image, log_end, request);
-        cx.active.health().on_heartbeat(cx.now.mono, image, request, &mut proposal.response);
         cx.active.balancer().on_heartbeat(request, &mut proposal.response);
         cx.active.offline_partitions().on_heartbeat(request, &mut proposal.response);
+        cx.active.health().on_heartbeat(cx.now.mono, image, request, &mut proposal.response);
         proposal
     })
 }

@@ -117,7 +117,8 @@ fn the_healthy_period_doubles_with_each_relapse_up_to_a_limit() {
         pause(&mut it, 5);
         it.run_ms(5_000);
         let waited = it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
-        assert_eq!((waited + 500) / 2_000, expected / 2, "{waited} ms");
+        // Its late acknowledgements count against it for five seconds.
+        assert!((expected..=expected + 6).contains(&(waited / 1_000)), "{waited} ms");
     }
 }
 

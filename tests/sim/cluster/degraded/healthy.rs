@@ -5,7 +5,7 @@ use base::Duration;
 use sim_driver::{Delay, DirectoryFault, Link};
 
 use super::watch::Watch;
-use crate::cluster::burst::{Burst, Mix};
+use crate::cluster::burst::Mix;
 use crate::cluster::limits::pick;
 use crate::cluster::plan::ZONES;
 use crate::fault::Fault;
@@ -32,13 +32,13 @@ pub(super) fn run(watch: &mut Watch<'_>) -> Result<(), Violation> {
     for _ in 0..2 {
         let hot = watch.rng.below(partitions as u64) as usize;
         match watch.rng.below(6) {
-            0 => (0..partitions).for_each(|it| burst(watch, 0, (Mix::Data, it), 200 / partitions)),
-            1 => (0..STAGE_SECONDS).for_each(|at| burst(watch, at, (Mix::Produce(-1), hot), 8)),
+            0 => (0..partitions).for_each(|it| watch.burst(0, (Mix::Data, it), 200 / partitions)),
+            1 => (0..STAGE_SECONDS).for_each(|at| watch.burst(at, (Mix::Produce(-1), hot), 8)),
             2 => {
                 for partition in 0..partitions {
                     let first = pick(&mut watch.rng, &brokers);
                     let replicas = [0, 1, 2].map(|it| (first + it) % brokers.len());
-                    burst(watch, partition as u64, (Mix::MoveLeader(replicas), partition), 1);
+                    watch.burst(partition as u64, (Mix::MoveLeader(replicas), partition), 1);
                 }
             }
             3 => {
@@ -67,19 +67,4 @@ pub(super) fn run(watch: &mut Watch<'_>) -> Result<(), Violation> {
         watch.pass(Duration::from_secs(STAGE_SECONDS), Duration::MAX)?;
     }
     Ok(())
-}
-
-fn burst(watch: &mut Watch<'_>, second: u64, (mix, partition): (Mix, usize), clients: usize) {
-    let (requests, depth) = if mix.is_data() { (20, 5) } else { (2, 1) };
-    let burst = Burst {
-        mix,
-        tp: (0, partition),
-        node: None,
-        clients: clients as u64,
-        requests,
-        depth,
-        misbehaving_percent: 0,
-        produce_timeout: Duration::from_secs(30),
-    };
-    watch.run.workload.1.schedule(&mut watch.run.env, Duration::from_secs(second), burst);
 }

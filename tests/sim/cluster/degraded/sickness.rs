@@ -1,9 +1,11 @@
 //! The faults of one broker, each with the bound on a write's wait.
 
 use base::{Duration, NodeId};
+use metadata::{Image, Partition};
 use sim_driver::{Delay, Direction, DirectoryFault, Link, Route};
 
 use super::watch::{Watch, partitions};
+use crate::cluster::burst::Mix;
 use crate::cluster::limits::pick;
 use crate::cluster::plan::ZONES;
 use crate::fault::Fault;
@@ -137,20 +139,32 @@ fn delay_syncs(
     watch.run.inject(Fault::Directory(node, directory, Some(DirectoryFault::SlowSyncs(delay))))
 }
 
+/// The partitions that the workers write to.
+fn written<'a>(
+    watch: &Watch<'_>,
+    image: &'a Image,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    let topic = image.topic_by_name(&watch.run.workload.1.state.topics[0].name);
+    topic.expect("the topic exists").partitions.values().map(|it| &**it)
+}
+
 /// No write depends on the node.
 fn ensure_unused(watch: &Watch<'_>, node: usize) -> Result<(), Violation> {
     let (image, id) = (watch.run.env.image(), NodeId(node as i32 + 1));
-    let topic = image.topic_by_name(&watch.run.workload.1.state.topics[0].name);
-    let mut written = topic.into_iter().flat_map(|it| it.partitions.values());
-    let used = written.find(|it| it.isr.contains(&id));
+    let used = written(watch, &image).find(|it| it.isr.contains(&id));
     ensure(used.is_none(), || format!("a write waits for sick broker {id}: {used:?}"))
 }
 
-/// The broker would not learn of an election, so it must leave the ISRs.
+/// The broker is then made the preferred leader of its partitions, which it cannot learn.
 fn hang_metadata_disk(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
     delay_syncs(watch, node, METADATA_DIRECTORY, FAULT_TIME)?;
-    watch.pass(seconds(12), seconds(5))?;
-    ensure_unused(watch, node)
+    let (image, second) = (watch.run.env.image(), 2 + watch.rng.below(8));
+    for (index, partition) in written(watch, &image).enumerate() {
+        let mut replicas = [0, 1, 2].map(|it| partition.replicas[it].0 as usize - 1);
+        replicas.sort_by_key(|it| *it != node);
+        watch.burst(second, (Mix::MoveLeader(replicas), index), 1);
+    }
+    watch.pass(FAULT_TIME, seconds(5))
 }
 
 /// Only the first pause may delay writes.

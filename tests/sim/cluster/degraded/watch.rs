@@ -5,6 +5,7 @@ use metadata::{Image, Partition};
 use node::Message;
 use sim_driver::World;
 
+use crate::cluster::burst::{Burst, Mix};
 use crate::cluster::plan::Plan;
 use crate::cluster::stages::ClusterRun;
 use crate::runner::TICK;
@@ -39,6 +40,22 @@ impl<'a> Watch<'a> {
 
     pub(super) fn world(&mut self) -> &mut World<Message> {
         &mut self.run.env.world
+    }
+
+    /// Starts clients of one partition after some seconds.
+    pub(super) fn burst(&mut self, second: u64, (mix, partition): (Mix, usize), clients: usize) {
+        let (requests, depth) = if mix.is_data() { (20, 5) } else { (2, 1) };
+        let burst = Burst {
+            mix,
+            tp: (0, partition),
+            node: None,
+            clients: clients as u64,
+            requests,
+            depth,
+            misbehaving_percent: 0,
+            produce_timeout: Duration::from_secs(30),
+        };
+        self.run.workload.1.schedule(&mut self.run.env, Duration::from_secs(second), burst);
     }
 
     /// No write may wait for longer than `bound` during this time.
