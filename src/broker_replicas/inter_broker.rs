@@ -336,21 +336,9 @@ impl InterBrokerClient {
         );
     }
 
-    /// Fails the coordinator requests that a demoted broker keeps waiting, so that they reach the
-    /// new leaders. Call it periodically.
-    pub fn abandon_demoted(&mut self, cx: &mut Context<'_>, wait_max: Duration) {
-        let demoted =
-            cx.image.into_iter().flat_map(|it| it.demotions()).filter(|it| it.is_enforced);
-        for broker in demoted.map(|it| it.broker) {
-            for channel in Channel::ALL.into_iter().filter(|it| !it.is_fetcher()) {
-                for index in 0..channel.connections_max() {
-                    let connection = Connection { channel, broker, index };
-                    if self.peers.silence(cx.now.mono, connection) >= Some(wait_max) {
-                        self.peers.forget(connection, cx.effects);
-                    }
-                }
-            }
-        }
+    /// Fails the coordinator requests to a demoted broker, so that they reach the new leaders.
+    pub fn abandon(&mut self, cx: &mut Context<'_>, broker: NodeId) {
+        self.peers.retain(|it| it.channel.is_fetcher() || it.broker != broker, cx.effects);
     }
 
     /// Fails the coordinator requests to fenced brokers, so that they reach the new leaders without

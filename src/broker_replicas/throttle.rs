@@ -1,7 +1,7 @@
 //! Replication throttles (KIP-73): how fast replicas outside the ISR catch up.
 //!
 //! A rate applies to the node, so its shards share it. Traffic of in-sync replicas is neither
-//! delayed nor counted.
+//! delayed nor counted. Nor is that of a demoted replica, which Kafka would have kept in sync.
 
 use base::{Instant, Map, NodeId, Offset, SharedRate, SortedSet};
 use metadata::{Image, Partition, Resource, ResourceType};
@@ -46,6 +46,8 @@ pub struct Quota {
     bytes_per_second: Option<u64>,
     /// The shard's throttled partitions that have a replica to catch up.
     partitions: SortedSet<PartitionKey>,
+    /// Their demoted replicas.
+    exempt: SortedSet<(PartitionKey, NodeId)>,
 }
 
 impl Quota {
@@ -56,14 +58,21 @@ impl Quota {
         let value = image.config(&own, rate_key);
         let value = value.or_else(|| image.config(&Resource::all_brokers(), rate_key));
         let bytes_per_second = value.and_then(|rate| rate.trim().parse::<u64>().ok());
-        let mut partitions = SortedSet::new();
+        let (mut partitions, mut exempt) = (SortedSet::new(), SortedSet::new());
         for topic in bytes_per_second.iter().flat_map(|_| image.topics().values()) {
             let list = image.config(&Resource::topic(&*topic.name), replicas_key);
             let Some(is_listed) = list.map(|list| listed_for(node, list)) else { continue };
             for (index, partition) in topic.partitions.iter().filter(|(it, _)| is_listed(it.0)) {
                 let key = PartitionKey { topic: topic.id, partition: *index };
                 if side.has_traffic(node, partition) && placement.owner(key) == Some(setup.shard) {
-                    partitions.insert(key);
+                    let demoted = partition.replicas.iter().filter(|id| {
+                        image.replica_demotion(**id, partition).is_some()
+                            && !partition.adding_replicas.contains(id)
+                    });
+                    exempt.extend(demoted.map(|id| (key, *id)));
+                    if matches!(side, Side::Leader) || !exempt.contains(&(key, node)) {
+                        partitions.insert(key);
+                    }
                 }
             }
         }
@@ -71,7 +80,7 @@ impl Quota {
             Side::Leader => setup.budgets.leader_throttle.clone(),
             Side::Follower => setup.budgets.follower_throttle.clone(),
         };
-        Self { rate, bytes_per_second, partitions }
+        Self { rate, bytes_per_second, partitions, exempt }
     }
 }
 
@@ -113,6 +122,10 @@ impl Throttle {
         self.quota.partitions.contains(&key)
     }
 
+    fn limits(&self, replica: (PartitionKey, NodeId)) -> bool {
+        self.applies_to(replica.0) && !self.quota.exempt.contains(&replica)
+    }
+
     /// Counts catch-up traffic of the partition, if it is throttled.
     #[inline]
     pub(crate) fn record(&self, now: Instant, key: PartitionKey, bytes: usize) {
@@ -132,7 +145,7 @@ impl Throttle {
         if let Some((_, bytes)) = self.last_reads.remove(&replica).filter(|it| it.0 == offset) {
             self.quota.rate.refund(bytes as usize);
         }
-        !self.applies_to(replica.0) || self.quota.rate.delay(now).is_zero()
+        !self.limits(replica) || self.quota.rate.delay(now).is_zero()
     }
 
     /// Counts what the leader has read for a follower at `offset`.
@@ -143,7 +156,7 @@ impl Throttle {
         offset: Offset,
         bytes: u32,
     ) {
-        if self.applies_to(replica.0) && bytes > 0 {
+        if self.limits(replica) && bytes > 0 {
             self.record(now, replica.0, bytes as usize);
             self.last_reads.insert(replica, (offset, bytes));
         }
@@ -166,7 +179,12 @@ mod tests {
 
     fn throttle(rate: &SharedRate) -> Throttle {
         let (mut throttle, partitions) = (Throttle::default(), SortedSet::from([KEY]));
-        let quota = Quota { rate: rate.clone(), bytes_per_second: Some(1_000), partitions };
+        let quota = Quota {
+            exempt: SortedSet::new(),
+            rate: rate.clone(),
+            bytes_per_second: Some(1_000),
+            partitions,
+        };
         throttle.set_quota(at(0), quota);
         throttle
     }

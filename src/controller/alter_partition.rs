@@ -163,7 +163,7 @@ fn hand_over(
     // A demoted successor would hand the partition straight back.
     if !partition.isr.contains(&to)
         || !image.broker(to).is_some_and(|it| it.is_active())
-        || image.election_rank(to, partition) > image.election_rank(from, partition)
+        || image.rank(to, partition) > image.rank(from, partition)
     {
         return Err(ErrorCode::INELIGIBLE_REPLICA);
     }

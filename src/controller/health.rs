@@ -20,20 +20,27 @@ mod verdicts;
 use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, millis};
-use metadata::{Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord};
-use protocol::health::{DemotionMode, HealthReport, OBSERVER_PAUSE};
+use metadata::{
+    Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord,
+};
+use protocol::health::{DemotionMode, HealthReport, OBSERVER_PAUSE, STALL_TIMEOUT};
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use self::diagnosis::{Examination, Standard};
 use self::evidence::Evidence;
-use self::finding::Findings;
+use self::finding::{Finding, Findings};
 use self::slowness::Slowness;
 use self::verdicts::{Verdicts, demotions_max};
 use crate::{Params, stored_lists};
 
 const JUDGEMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// How often all partitions are visited while a broker is demoted.
-const ENFORCEMENT_INTERVAL: Duration = Duration::from_secs(1);
+const ENFORCEMENT_INTERVAL: Duration = Duration::from_millis(500);
+/// An outage is logged if the previous one ended this long ago.
+const OUTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The dynamic configs of the cluster and of this node.
+type Overrides = [Option<Arc<Configs>>; 2];
 
 /// The active controller's view of the brokers' health.
 #[derive(Debug)]
@@ -41,14 +48,18 @@ pub struct BrokerHealth {
     /// The quorum epoch of this controller.
     epoch: i32,
     /// `corelane.demotion.mode`, and the dynamic configs that it was read from.
-    setting: (DemotionMode, Option<Arc<Configs>>),
+    setting: (DemotionMode, Overrides),
     /// For how long the operator has allowed a broker to be silent.
     silence_allowed: Duration,
     evidence: Evidence,
     slowness: Slowness,
     verdicts: Verdicts,
+    /// For the next judgement.
+    exited: Findings,
     /// When too many brokers were last in trouble at once. Only later waits count.
     outage_at: Option<Instant>,
+    /// When too many listeners were last unreachable at once.
+    closed_at: Option<Instant>,
     judged_at: Instant,
     enforce_at: Instant,
 }
@@ -66,7 +77,9 @@ impl BrokerHealth {
             evidence: Evidence::new(now),
             slowness: Slowness::default(),
             verdicts: Verdicts::new(now, image),
+            exited: Findings::new(),
             outage_at: None,
+            closed_at: None,
             judged_at: now,
             enforce_at: now,
         }
@@ -95,6 +108,15 @@ impl BrokerHealth {
         }
     }
 
+    /// Fast fencing leaves an exited broker in the ISRs that cannot spare it. If a demotion has
+    /// shortened those, this lets the demoted replicas take its place at once.
+    pub fn on_exited(&mut self, broker: NodeId) {
+        if self.verdicts.iter().any(|it| it.is_enforced && it.broker != broker) {
+            let finding = Finding::new(Cause::Silent, "its process has exited".to_owned());
+            self.exited.insert(broker, finding);
+        }
+    }
+
     /// When [`Self::poll`] is due.
     pub fn next_timer(&self, image: &Image) -> Option<Instant> {
         let is_needed = image.brokers().len() > 1 || image.stored_demotions().next().is_some();
@@ -104,7 +126,7 @@ impl BrokerHealth {
     /// The records that are due. Apply them before the next call.
     pub fn poll(&mut self, now: Instant, params: &Params, image: &Image) -> Vec<VersionedRecord> {
         if now >= self.judged_at + JUDGEMENT_INTERVAL {
-            if self.setting.1.as_ref() != image.configs_of(ResourceType::Broker, "") {
+            if self.setting.1 != overrides(params, image) {
                 self.setting = read_setting(params, image);
             }
             self.judge(now, params, image);
@@ -143,44 +165,65 @@ impl BrokerHealth {
             self.outage_at = Some(now);
         }
         self.evidence.retain_registered(image);
-        let mode = self.mode(image);
+        let (mode, mut exited) = (self.mode(image), std::mem::take(&mut self.exited));
         if mode == DemotionMode::Off {
             self.slowness = Slowness::default();
             return self.verdicts.clear();
         }
         let examination = Examination::new(now, params.node, image, &self.evidence);
         let mut suspects = examination.diagnose(Standard::Suspicion);
-        if suspects.len() > demotions_max(image) {
-            self.outage_at = Some(now);
+        // A firewall between the brokers can block all probes for good, and harm nobody.
+        let closed = suspects.values().filter(|it| it.cause == Cause::Listener).count();
+        if closed > demotions_max(image) {
+            self.closed_at = Some(now);
+            suspects.retain(|_, it| it.cause != Cause::Listener);
+        }
+        if suspects.values().filter(|it| it.cause != Cause::Listener).count() > demotions_max(image)
+        {
+            log_outage(now, self.outage_at.replace(now), &suspects);
         }
         let calm = self.outage_at.map_or(Duration::MAX, |at| now.since(at));
         let mut proven = examination.diagnose(Standard::Proof { calm });
+        // Probes back off, so they notice the end of such a block at different times.
+        if self.closed_at.is_some_and(|at| now.since(at) < 3 * STALL_TIMEOUT) {
+            proven.retain(|_, it| it.cause != Cause::Listener);
+        }
         let is_excused = |id: &NodeId| self.evidence.is_excused(now, *id, self.silence_allowed);
         self.slowness.retain(image, |id| !calm.is_zero() && !is_excused(&id));
         let (lagging, slow) = self.slowness.diagnose(now, image);
         let late = slow.len() + lagging.keys().filter(|id| !slow.contains_key(id)).count();
         if late <= demotions_max(image) {
-            merge(&mut proven, slow);
+            for (broker, finding) in slow {
+                proven.entry(broker).or_insert_with(|| finding);
+            }
         }
-        merge(&mut suspects, lagging);
         proven.retain(|id, _| !is_excused(id));
-        let is_healthy = |id| !suspects.contains_key(&id) && self.evidence.fresh(now, id).is_some();
+        exited.retain(|id, _| image.broker(*id).is_some_and(|it| it.is_active()));
+        proven.extend(exited);
+        let is_responsive =
+            |id| !suspects.contains_key(&id) && self.evidence.fresh(now, id).is_some();
+        self.verdicts.recall(now, &proven, |id| mode == DemotionMode::Act && is_responsive(id));
+        let is_healthy = |id| is_responsive(id) && !lagging.contains_key(&id);
         self.verdicts.update(now, image, mode, proven, is_healthy);
     }
 }
 
-/// A broker keeps its first finding.
-fn merge(findings: &mut Findings, further: Findings) {
-    for (broker, finding) in further {
-        findings.entry(broker).or_insert_with(|| finding);
+fn log_outage(now: Instant, previous: Option<Instant>, suspects: &Findings) {
+    if previous.is_none_or(|at| now.since(at) > OUTAGE_LOG_INTERVAL) {
+        let brokers = Vec::from_iter(suspects.iter().map(|(id, it)| (id.0, it.cause.name())));
+        tracing::info!(?brokers, "too many brokers are waiting at once to demote any");
     }
 }
 
-fn read_setting(params: &Params, image: &Image) -> (DemotionMode, Option<Arc<Configs>>) {
+fn read_setting(params: &Params, image: &Image) -> (DemotionMode, Overrides) {
     let mode = match params.layers(image).current().simple.corelane_demotion_mode.as_deref() {
         Some("off") => DemotionMode::Off,
         Some("report") => DemotionMode::Report,
         _ => DemotionMode::Act,
     };
-    (mode, image.configs_of(ResourceType::Broker, "").cloned())
+    (mode, overrides(params, image))
+}
+
+fn overrides(params: &Params, image: &Image) -> Overrides {
+    ["", &params.node.to_string()].map(|name| image.configs_of(ResourceType::Broker, name).cloned())
 }

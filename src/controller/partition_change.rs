@@ -327,9 +327,12 @@ impl<'a> PartitionChange<'a> {
         }
         let is_clean_candidate = |replica| self.isr.contains(&replica) && self.can_lead(replica);
         let replicas = self.assignment.replicas.iter().copied();
-        let rank = |replica: &NodeId| self.image.election_rank(*replica, partition);
+        let rank = |replica: &NodeId| self.image.rank(*replica, partition);
         let wanted = match self.election {
-            Election::Preferred => replicas.clone().next().filter(|it| rank(it) == 0),
+            Election::Preferred => replicas
+                .clone()
+                .next()
+                .filter(|it| rank(it) < metadata::Rank::Impaired && !self.image.is_drained(*it)),
             Election::Successor(successor) => Some(successor),
             _ => None,
         };

@@ -33,6 +33,20 @@ pub enum Cause {
     Slow,
 }
 
+/// The fitness of a replica, from best to worst. Elections take the best one in the ISR, and an
+/// unhealthy one stays outside an ISR that has enough better members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rank {
+    /// It is not demoted.
+    Healthy,
+    /// An operator has demoted it.
+    InMaintenance,
+    /// It is unhealthy, but still replicates.
+    Impaired,
+    /// It is unhealthy, and does not.
+    Stalled,
+}
+
 /// An unhealthy broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Demotion {
@@ -63,6 +77,11 @@ impl Cause {
         (Self::Listener, "listener"),
         (Self::Slow, "slow"),
     ];
+
+    /// Whether such a broker still acknowledges records, so that it can stand in for another.
+    pub fn replicates(self) -> bool {
+        matches!(self, Self::Followers | Self::Listener | Self::Slow)
+    }
 
     /// Its name in records, logs and metric labels.
     pub fn name(self) -> &'static str {
@@ -111,7 +130,13 @@ impl fmt::Display for Demotion {
             (true, false) => "is partly demoted",
             (false, _) => "is unhealthy but not demoted",
         };
-        write!(formatter, "broker {} {state}: {}", self.broker, self.evidence)
+        write!(
+            formatter,
+            "broker {} {state} ({}): {}",
+            self.broker,
+            self.cause.name(),
+            self.evidence
+        )
     }
 }
 
@@ -130,7 +155,7 @@ mod tests {
         let stored = "2:17:demoted:disk:AAAAAAAAAAAAAAAAAAAAAA:20:/a:b??c has stalled";
         let mut it = Demotion::parse(stored).unwrap();
         assert_eq!((it.epoch, it.cause, it.healthy_period.as_secs()), (17, Cause::Disk, 20));
-        assert_eq!(it.to_string(), "broker 2 is partly demoted: /a:b??c has stalled");
+        assert_eq!(it.to_string(), "broker 2 is partly demoted (disk): /a:b??c has stalled");
         it.evidence = "/a:b,\x1bc has stalled".into();
         assert_eq!(Demotion::encode_all(5, [&it].into_iter()), format!("5,{stored}"));
         assert!(Cause::NAMES.iter().all(|(cause, name)| cause.name() == *name));

@@ -10,7 +10,7 @@
 //! counts. A change with an unknown outcome is resent. Only a definite rejection rolls it back.
 
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
-use metadata::{Image, Partition};
+use metadata::{Image, Partition, Rank};
 
 use crate::stopwatch::{Reading, Stopwatch};
 
@@ -30,8 +30,9 @@ pub fn is_isr_eligible(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
 /// Whether a follower stays outside the ISR because it is demoted, and the partition is writable
 /// and redundant without it.
 pub fn is_kept_out(image: &Image, partition: &Partition, node: NodeId, isr_min: usize) -> bool {
-    let is_healthy = |id: &&NodeId| image.replica_demotion(**id, partition).is_none();
-    !is_healthy(&&node) && partition.isr.iter().filter(is_healthy).count() >= isr_min.max(2)
+    let rank = image.rank(node, partition);
+    let better = partition.isr.iter().filter(|id| image.rank(**id, partition) < rank);
+    rank >= Rank::Impaired && better.count() >= isr_min.max(2)
 }
 
 /// The state that a follower reports in a Fetch.

@@ -100,8 +100,8 @@ impl Succession {
                 // continues without it.
                 let is_needless = inquiry.wanted.start >= log.high_watermark()
                     || matches!(outcome, Outcome::Compacted(_));
-                let other = state.isr.iter().find(|it| **it != cx.setup.node && is_needless);
-                other.into_iter().for_each(|other| self.hand_over(cx, key, state, *other));
+                let other = best_successor(cx, state).filter(|_| is_needless);
+                other.into_iter().for_each(|other| self.hand_over(cx, key, state, other));
             }
         }
     }
@@ -127,7 +127,7 @@ impl Succession {
         let turn = search.attempts;
         (search.next_at, search.attempts) = (Some(now + backoff(turn)), turn.wrapping_add(1));
         let damage = storage.logs()[token].damaged_range(turn as usize)?;
-        let successor = *state.replicas.iter().find(|it| **it != node)?;
+        let successor = best_successor(cx, state)?;
         Some((key, Inquiry::new(damage, state, node, successor)))
     }
 
@@ -150,4 +150,10 @@ impl Succession {
             self.requests.insert(key, (unchanged, successor));
         }
     }
+}
+
+/// The controller refuses a successor that is demoted.
+fn best_successor(cx: &Context<'_>, state: &metadata::Partition) -> Option<NodeId> {
+    let others = state.replicas.iter().copied().filter(|it| *it != cx.setup.node);
+    others.min_by_key(|it| (!state.isr.contains(it), cx.image.map(|image| image.rank(*it, state))))
 }

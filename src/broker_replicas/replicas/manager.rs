@@ -575,7 +575,7 @@ impl ReplicaManager {
     #[inline(always)]
     fn on_flushed(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = &mut self.partitions[token];
-        if partition.watch.times_write {
+        if partition.watch.timed_after.is_some() {
             partition.time_write(cx.now.mono, &self.storage.logs()[token]);
         }
         let is_copy = partition.is_follower() && !partition.has_waiters();

@@ -49,8 +49,8 @@ pub(super) struct Partition {
 /// What a health check leaves for the next one, and for the writes until then.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Watch {
-    /// Whether the followers' acknowledgement of the next write is timed.
-    pub(super) times_write: bool,
+    /// The followers' acknowledgement of the first write beyond this offset is timed.
+    pub(super) timed_after: Option<Offset>,
     /// Clients' batches are refused until then, because there is probably another leader.
     pub(super) abandoned_until: Instant,
     /// The end of the stored records while others wait, and since when it has not moved.
@@ -117,7 +117,8 @@ impl Partition {
         let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
-            (self.watch.times_write, self.watch.abandoned_until) = (true, Instant::ZERO);
+            self.watch.timed_after = self.is_leader.then(|| log.end_offset());
+            self.watch.abandoned_until = Instant::ZERO;
         }
         let is_replicated = self.is_replicated();
         match &mut self.followers {
@@ -298,9 +299,10 @@ impl Partition {
     #[cold]
     pub(super) fn time_write(&mut self, now: Instant, log: &ManagedLog) {
         let end = log.written_end_offset();
-        // A sync of committed records also ends here.
-        self.watch.times_write = self.followers.is_some() && end <= log.high_watermark();
-        if let Some(leader) = &mut self.followers {
+        // A sync ends here too, but the followers have had a head start on its records.
+        if self.watch.timed_after.take_if(|it| *it < end).is_some()
+            && let Some(leader) = &mut self.followers
+        {
             leader.time_write(now, end);
         }
     }

@@ -104,6 +104,6 @@ fn time_followers(
         isr.len() > 1 && isr.iter().all(|id| *id == cx.setup.node || lost.contains(id))
     });
     health.has_abandoned |= is_abandoned;
-    partition.watch.times_write = true;
+    partition.watch.timed_after = Some(log.written_end_offset());
     partition.watch.abandoned_until = now + OBSERVER_PAUSE * u32::from(is_abandoned);
 }

@@ -1,12 +1,16 @@
 //! Answers the quorum shard's health checks, and sends clients away (decision 0088).
 
-use base::Instant;
+use base::{Instant, NodeId, SortedMap};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
-use protocol::health::{OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL};
+use protocol::health::{OBSERVER_PAUSE, PEER_TIMEOUT};
 use shard_messages::{HealthCheck, Reply, ShardHealth};
 
 use super::Router;
+
+/// A demoted broker's leaders move in several batches, so requests to it are failed in this many
+/// checks. Later ones are for partitions that have no other leader.
+const ABANDONING_CHECKS: u8 = 3;
 
 /// What the shard remembers between two checks.
 #[derive(Debug, Default)]
@@ -16,6 +20,8 @@ pub(crate) struct Checks {
     last_at: Instant,
     /// Since when they have run without a pause.
     awake_since: Instant,
+    /// How many of them have seen each demotion.
+    demoted: SortedMap<NodeId, u8>,
 }
 
 impl Router {
@@ -42,11 +48,22 @@ impl Router {
         health.stalls.iter_mut().for_each(|stall| *stall = observed.min(*stall));
         health.keep_medians();
         cx.reply(by, Reply::Health(health));
-        self.client.abandon_demoted(cx, 2 * REPORT_INTERVAL);
+        self.abandon_demoted(cx);
         if check.disconnects_clients {
             self.handlers.dismiss_clients(cx);
         } else if cx.image.is_some_and(|it| it.demotion(cx.setup.node).is_some()) {
             self.handlers.dismiss_waiting(cx, PEER_TIMEOUT);
+        }
+    }
+
+    fn abandon_demoted(&mut self, cx: &mut Context<'_>) {
+        let known = std::mem::take(&mut self.checks.demoted);
+        for it in cx.image.into_iter().flat_map(|it| it.demotions()).filter(|it| it.is_enforced) {
+            let checks = known.get(&it.broker).copied().unwrap_or(0);
+            if checks < ABANDONING_CHECKS {
+                self.client.abandon(cx, it.broker);
+            }
+            self.checks.demoted.insert(it.broker, checks.saturating_add(1));
         }
     }
 }

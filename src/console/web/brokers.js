@@ -93,7 +93,7 @@ function brokerState({ state, cordoned_directories: cordoned, ...broker }, isUnr
   const badges = [
     isUnreachable || state === "fenced"
       ? badge("bad", isUnreachable ? "unreachable" : "down (fenced)")
-      : badge(state === "active" ? "good" : "warn", state),
+      : badge(state === "active" && !broker.demoted ? "good" : "warn", state),
   ];
   if (cordoned > 0) {
     const part = cordoned < broker.directories ? `${cordoned} of ${broker.directories} disks ` : "";

@@ -12,7 +12,7 @@ use base::{Duration, Instant, NodeId, SortedMap};
 use metadata::{Broker, Cause, Image};
 use protocol::health::{HealthReport, PEER_TIMEOUT, STALL_TIMEOUT};
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, LATENESS_MAX};
 use super::finding::{Finding, Findings, Tally};
 
 /// A witness that has waited for less speaks for the broker, and a longer wait is suspicious.
@@ -95,15 +95,22 @@ impl<'a> Examination<'a> {
     }
 
     pub(super) fn diagnose(&self, standard: Standard) -> Findings {
+        // An outage of all disks also ends a controller's epoch, so its successor has not seen it.
+        let for_disks = match standard {
+            Standard::Proof { calm } => {
+                Standard::Proof { calm: calm.min(self.evidence.tenure(self.now)) }
+            }
+            Standard::Suspicion => standard,
+        };
         let examine = |broker: &Broker| match self.evidence.fresh(self.now, broker.id) {
             None => self.silence(broker.id, standard),
             // A stalled shard explains what the others see, and may be waiting for a healthy disk.
             Some(report) if report.shard_stall >= SUSPICIOUS_WAIT => {
-                own_trouble(broker, report, standard)
+                own_trouble(broker, report, for_disks)
             }
-            Some(report) => own_trouble(broker, report, standard)
+            Some(report) => own_trouble(broker, report, for_disks)
                 .or_else(|| self.lost_leaders(broker.id, report, standard))
-                .or_else(|| self.lost_followers(broker.id, standard))
+                .or_else(|| self.lost_followers(broker.id, report, standard))
                 .or_else(|| self.closed_listener(broker.id, standard)),
         };
         let active = self.image.alive_brokers().filter(|it| it.is_active());
@@ -151,8 +158,15 @@ impl<'a> Examination<'a> {
         })
     }
 
-    fn lost_followers(&self, broker: NodeId, standard: Standard) -> Option<Finding> {
-        let tally = standard.tally(&self.testimony[&broker].of_followers, PEER_TIMEOUT);
+    fn lost_followers(
+        &self,
+        broker: NodeId,
+        report: &HealthReport,
+        standard: Standard,
+    ) -> Option<Finding> {
+        // Until its next heartbeat is overdue, it may just as well be silent.
+        let timeout = PEER_TIMEOUT.max(report.interval + LATENESS_MAX);
+        let tally = standard.tally(&self.testimony[&broker].of_followers, timeout);
         tally.convicts(2).then(|| {
             let evidence = format!("{tally} could not fetch from it for {}", seconds(tally.wait));
             Finding::new(Cause::Followers, evidence)

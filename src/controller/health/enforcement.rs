@@ -1,13 +1,13 @@
 //! Moves leadership off demoted replicas, and takes the unhealthy ones out of their ISRs.
 //!
-//! | The other in-sync replicas that are healthy and not about to stop | Result |
+//! | The other in-sync replicas that have a better rank and may not stop | Result |
 //! |---|---|
 //! | reach `min.insync.replicas`, and are at least two | It leaves the ISR. |
 //! | are fewer | It stays, and hands over unless it could not follow. |
 //! | are none | Nothing changes. |
 
 use base::{NodeId, SortedMap};
-use metadata::{Cause, Image, Partition};
+use metadata::{Cause, Image, Partition, Rank};
 
 use crate::elections::ELECTIONS_PER_BATCH_MAX;
 use crate::partition_change::{Election, PartitionChange};
@@ -32,14 +32,14 @@ pub(super) fn partition_changes(
     static_min_isr: u32,
     may_remove: MayRemove<'_>,
 ) -> Proposal<bool> {
-    let is_demoted = |id: &NodeId| image.is_in_maintenance(*id) || image.demotion(*id).is_some();
+    let is_demoted = |id: &NodeId| image.is_drained(*id) || image.demotion(*id).is_some();
     if !image.alive_brokers().any(|it| is_demoted(&it.id)) {
         return Proposal::no_records(false);
     }
     let is_affected = |it: &Partition| {
         let is_unhealthy = |id: &NodeId| image.replica_demotion(*id, it).is_some();
         it.leader != NodeId::NONE
-            && (image.is_in_maintenance(it.leader) || it.isr.iter().any(is_unhealthy))
+            && (image.is_drained(it.leader) || it.isr.iter().any(is_unhealthy))
     };
     let (stops, loads, mut records) = (PermittedStops::of(image), SortedMap::new(), Vec::new());
     let mut planner = Planner { image, stops, may_remove, loads };
@@ -69,26 +69,27 @@ impl Planner<'_> {
     /// The new leader and ISR, unless both stay.
     fn plan(&mut self, it: &Partition, min_isr: usize) -> Option<(NodeId, Vec<NodeId>)> {
         let image = self.image;
+        let rank = |id| image.rank(id, it);
         let is_reliable = |id: &NodeId| {
-            image.replica_demotion(*id, it).is_none()
+            it.isr.contains(id)
                 && image.broker(*id).is_some_and(|broker| broker.is_active())
                 && !self.stops.has(*id)
         };
-        let reliable = || it.replicas.iter().filter(|id| it.isr.contains(id) && is_reliable(id));
-        // A reassignment can complete at any time, which swaps these replicas.
-        let leaving = reliable().filter(|id| it.removing_replicas.contains(id)).count();
-        let joining = it.adding_replicas.iter().filter(|id| !it.isr.contains(id)).count();
-        let has_spare = reliable().count() - leaving.saturating_sub(joining) >= min_isr.max(2);
-        let leaves = |leader, id| {
-            has_spare && image.replica_demotion(id, it).is_some() && (self.may_remove)(leader, id)
+        let better = |than| {
+            it.replicas.iter().copied().filter(is_reliable).filter(move |id| rank(*id) < rank(than))
         };
-        let rank = |id| image.election_rank(id, it);
+        // A reassignment can complete at any time, which swaps these replicas for those it removes.
+        let joining = it.adding_replicas.iter().filter(|id| !it.isr.contains(id)).count();
+        let leaves = |leader, id| {
+            let leaving = better(id).filter(|id| it.removing_replicas.contains(id)).count();
+            rank(id) >= Rank::Impaired
+                && better(id).count() - leaving.saturating_sub(joining) >= min_isr.max(2)
+                && (self.may_remove)(leader, id)
+        };
         let cause = image.replica_demotion(it.leader, it).map(|it| it.cause);
         let can_follow = !matches!(cause, Some(Cause::Leaders | Cause::Metadata));
-        let successor = reliable()
-            .copied()
-            .filter(|id| rank(*id) < rank(it.leader) && (can_follow || leaves(*id, it.leader)))
-            .min_by_key(|id| {
+        let successor =
+            better(it.leader).filter(|id| can_follow || leaves(*id, it.leader)).min_by_key(|id| {
                 let load = self.loads.get(id).copied().unwrap_or_default();
                 (rank(*id), it.replicas.first() != Some(id), load)
             });

@@ -5,7 +5,7 @@ use metadata::Image;
 use protocol::health::{HealthReport, REPORT_INTERVAL, STALL_TIMEOUT};
 
 /// A report is evidence until the next one is this late.
-const LATENESS_MAX: Duration = Duration::from_secs(1);
+pub(super) const LATENESS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Heartbeat {
@@ -49,6 +49,11 @@ impl Evidence {
         });
     }
 
+    /// For how long this controller has been active.
+    pub(super) fn tenure(&self, now: Instant) -> Duration {
+        now.since(self.activated_at)
+    }
+
     /// Whether every broker that sends heartbeats also reports.
     pub(super) fn is_complete(&self) -> bool {
         self.latest.values().all(|it| it.report.is_some())
@@ -62,7 +67,8 @@ impl Evidence {
     /// Their reports outlast it.
     pub(super) fn is_excused(&self, now: Instant, broker: NodeId, allowed: Duration) -> bool {
         let returned_at = self.latest.get(&broker).and_then(|it| it.returned_at);
-        let has_returned = returned_at.is_some_and(|at| now.since(at) < STALL_TIMEOUT);
+        let grace = STALL_TIMEOUT + self.report(broker).map_or(Duration::ZERO, |it| it.interval);
+        let has_returned = returned_at.is_some_and(|at| now.since(at) < grace);
         (has_returned || self.fresh(now, broker).is_none()) && self.silence(now, broker) < allowed
     }
 

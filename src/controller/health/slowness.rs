@@ -4,7 +4,7 @@
 //! fastest follower, and as this follower used to take for the same leader. The first comparison
 //! excuses an overload of all brokers, and the second a broker that has always been distant.
 
-use base::{CompactSort, Duration, Instant, NodeId, SortedMap, Uuid};
+use base::{CompactSort, Duration, Instant, NodeId, SortedMap, SortedSet, Uuid};
 use metadata::{Broker, Cause, Image};
 use protocol::health::{AckTime, HealthReport, REPORT_INTERVAL};
 
@@ -98,16 +98,33 @@ impl Slowness {
         let mut traffic = Vec::from_iter(self.brokers.values().map(|it| it.recent_traffic as u32));
         traffic.compact_sort();
         let median = traffic.get(traffic.len() / 2).map_or(0.0, |it| *it as f32);
+        let doubted = &self.doubted_leaders(now);
         let (mut lagging, mut slow) = (Findings::new(), Findings::new());
         for (id, history) in &self.brokers {
             let Some(broker) = image.broker(*id) else { continue };
             let is_recent = |late: u32| (late & PART).count_ones() > 1;
-            lagging.extend(history.examine(now, broker, is_recent).map(|it| (*id, it)));
+            lagging.extend(history.examine(now, broker, doubted, is_recent).map(|it| (*id, it)));
             if !history.is_busy(now, median) {
-                slow.extend(history.examine(now, broker, is_persistent).map(|it| (*id, it)));
+                slow.extend(
+                    history.examine(now, broker, doubted, is_persistent).map(|it| (*id, it)),
+                );
             }
         }
         (lagging, slow)
+    }
+
+    /// The leaders that find several brokers late, which suggests a fault of their own link.
+    fn doubted_leaders(&self, now: Instant) -> SortedSet<NodeId> {
+        let (mut first_accused, mut doubted) = (SortedMap::new(), SortedSet::new());
+        for (id, history) in &self.brokers {
+            let links = history.links.values().flat_map(SortedMap::iter);
+            for (leader, _) in links.filter(|it| it.1.late.at(now).count_ones() > 1) {
+                if *first_accused.entry(*leader).or_insert_with(|| id) != id {
+                    doubted.insert(*leader);
+                }
+            }
+        }
+        doubted
     }
 
     fn history(&mut self, broker: &Broker) -> &mut History {
@@ -146,7 +163,13 @@ impl History {
     }
 
     /// `accuses` judges the late marks of one link.
-    fn examine(&self, now: Instant, broker: &Broker, accuses: fn(u32) -> bool) -> Option<Finding> {
+    fn examine(
+        &self,
+        now: Instant,
+        broker: &Broker,
+        doubted: &SortedSet<NodeId>,
+        accuses: fn(u32) -> bool,
+    ) -> Option<Finding> {
         let (mut evidence, mut directories) = (None, Vec::new());
         for (directory, links) in &self.links {
             let (mut tally, mut witnesses, mut fastest) = (Tally::default(), 0, Duration::ZERO);
@@ -160,7 +183,8 @@ impl History {
                     tally.defenders += 1;
                 }
             }
-            if tally.convicts(witnesses.min(2)) {
+            let needs_two = witnesses > 1 || tally.accusers.iter().any(|it| doubted.contains(it));
+            if tally.convicts(1 + usize::from(needs_two)) {
                 let (own, other) = (tally.wait.as_millis(), fastest.as_millis());
                 evidence = Some(format!(
                     "{tally} repeatedly waited about {own} ms for it and {other} ms for other \

@@ -150,7 +150,7 @@ fn a_stalled_directory_demotes_only_its_replicas() {
             it.directories.extend((id == 1).then_some(progress));
         });
         let sentence = world.image.demotions().next().unwrap().to_string();
-        assert_eq!(sentence, "broker 1 is partly demoted: writes waited 5.0 s for /d");
+        assert_eq!(sentence, "broker 1 is partly demoted (disk): writes waited 5.0 s for /d");
         assert_eq!(world.state(0).0, leader);
     }
 }
@@ -207,6 +207,19 @@ fn maintenance_spreads_the_leaders_keeps_the_isrs_and_is_passed_over_in_a_failov
         let request = protocol::UnregisterBrokerRequest { broker_id: failed, ..Default::default() };
         let proposal = crate::unregister_broker(&world.params, &world.image, &request);
         world.image = after(&world.image, &proposal.records);
+        assert_eq!(world.state(0).0, leader);
+    }
+}
+
+#[test]
+fn a_maintenance_that_has_reordered_replicas_allows_the_election_that_ends_it() {
+    let (mut world, record) =
+        (World::new(3, 2, &[&[1, 2, 3]]), balancer::records::maintenance_resource(NodeId(1), 0));
+    for (list, leader) in [("orders", 2), ("orders,t:0:1:2:3", 1)] {
+        world.store(&record, list);
+        let proposal = crate::balance_leaders(&world.params, &world.image);
+        world.image = after(&world.image, &proposal.records);
+        world.stall(2, &[]);
         assert_eq!(world.state(0).0, leader);
     }
 }

@@ -50,6 +50,24 @@ impl Verdicts {
         self.current.get(&broker).map_or(Duration::ZERO, |it| now.since(it.since))
     }
 
+    /// Ends the healthy periods early if another broker has stopped replicating, because the ISRs
+    /// need a replacement for it.
+    pub(super) fn recall(
+        &mut self,
+        now: Instant,
+        findings: &Findings,
+        is_responsive: impl Fn(NodeId) -> bool,
+    ) {
+        let is_known = |id| self.current.get(id).is_some_and(|it| it.demotion.is_enforced);
+        if findings.iter().all(|(id, it)| it.cause.replicates() || is_known(id)) {
+            return;
+        }
+        let recovered = self.current.remove_if(|id, it| {
+            !it.demotion.cause.replicates() && is_responsive(*id) && !findings.contains_key(id)
+        });
+        self.ended.extend(recovered.map(|(id, it)| (id, (it.demotion, now))));
+    }
+
     pub(super) fn clear(&mut self) {
         self.current.clear();
     }
@@ -112,11 +130,14 @@ impl Verdicts {
         self.current.insert(broker.id, Verdict { demotion, since: now, unhealthy_at: now });
     }
 
-    /// Brokers that are stopping or may stop count against the limit.
+    /// Brokers that are stopping or may stop count against the limit. One that still replicates
+    /// does not count against one that does not, because it can take its place.
     fn has_room_for(&self, image: &Image, candidate: NodeId) -> bool {
         let stops = PermittedStops::of(image);
+        let replicates = self.current[&candidate].demotion.cause.replicates();
+        let counts = |it: &Demotion| it.is_enforced && (replicates || !it.cause.replicates());
         let is_away = |it: &Broker| {
-            let is_demoted = self.current.get(&it.id).is_some_and(|it| it.demotion.is_enforced);
+            let is_demoted = self.current.get(&it.id).is_some_and(|it| counts(&it.demotion));
             stops.has(it.id) || (!it.fenced && (is_demoted || it.in_controlled_shutdown))
         };
         let others = image.brokers().values().filter(|it| it.id != candidate);
@@ -124,15 +145,17 @@ impl Verdicts {
     }
 }
 
-/// A demotion keeps its first evidence, unless the fault has spread or the broker has gone silent.
+/// A demotion keeps its first evidence, unless the fault has spread or worsened.
 fn widen(demotion: &mut Demotion, broker: &Broker, finding: Finding) {
     let mut directories = finding.directories.clone();
     directories.retain(|it| !demotion.directories.contains(it));
     let has_spread = !demotion.directories.is_empty()
         && (finding.directories.is_empty() || !directories.is_empty());
-    if has_spread || (finding.cause == Cause::Silent && demotion.cause != Cause::Silent) {
-        if !directories.is_empty() {
-            directories.extend(&demotion.directories);
+    let severity = |cause: Cause| (!cause.replicates(), cause == Cause::Silent);
+    if has_spread || severity(finding.cause) > severity(demotion.cause) {
+        directories.extend(&demotion.directories);
+        if finding.directories.is_empty() || demotion.directories.is_empty() {
+            directories.clear();
         }
         let Finding { cause, directories, evidence } = finding.within(broker, directories);
         (demotion.cause, demotion.directories, demotion.evidence) = (cause, directories, evidence);

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, SortedMap, SortedSet};
+use base::{NodeId, SortedMap};
 
 use super::Image;
-use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion};
+use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank};
 use crate::{Configs, Partition, Resource, ResourceType};
 
 const MAINTENANCE_PREFIX: &str = "__corelane_maintenance_";
@@ -18,7 +18,8 @@ pub(crate) struct Demotions {
     /// The quorum epoch of the controller that wrote `unhealthy`.
     controller_epoch: i32,
     unhealthy: SortedMap<NodeId, Demotion>,
-    maintenance: SortedSet<NodeId>,
+    /// With whether the command has reordered replicas.
+    maintenance: SortedMap<NodeId, bool>,
 }
 
 impl Image {
@@ -48,15 +49,22 @@ impl Image {
 
     /// Whether an operator has demoted the broker. It stays in its ISRs.
     pub fn is_in_maintenance(&self, broker: NodeId) -> bool {
-        self.demotions.maintenance.contains(&broker)
+        self.demotions.maintenance.contains_key(&broker)
     }
 
-    /// Elections take the in-sync replica with the lowest rank: 0 if it is not demoted, 1 in
-    /// maintenance, and 2 if it is unhealthy.
-    pub fn election_rank(&self, broker: NodeId, partition: &Partition) -> u8 {
+    /// Whether the controller keeps leadership off a broker in maintenance. It does not if replicas
+    /// were reordered, because release 0.3.0 elects the broker before it deletes the record.
+    pub fn is_drained(&self, broker: NodeId) -> bool {
+        self.demotions.maintenance.get(&broker) == Some(&false)
+    }
+
+    /// How fit a broker's replica is.
+    pub fn rank(&self, broker: NodeId, partition: &Partition) -> Rank {
         match self.replica_demotion(broker, partition) {
-            Some(_) => 2,
-            None => self.is_in_maintenance(broker).into(),
+            Some(it) if it.cause.replicates() => Rank::Impaired,
+            Some(_) => Rank::Stalled,
+            None if self.is_in_maintenance(broker) => Rank::InMaintenance,
+            None => Rank::Healthy,
         }
     }
 
@@ -82,8 +90,8 @@ impl Image {
             && let Some(broker) = id.parse().ok().map(NodeId).filter(|it| it.to_string() == id)
         {
             let brokers = &mut Arc::make_mut(&mut self.demotions).maintenance;
-            if value.is_some() {
-                brokers.insert(broker);
+            if let Some(value) = value {
+                brokers.insert(broker, value.contains(','));
             } else {
                 brokers.remove(&broker);
             }

@@ -231,6 +231,7 @@ impl ActiveController {
         broker: (NodeId, i64),
     ) {
         self.append_staged(now, driver);
+        self.health.on_exited(broker.0);
         let records =
             self.heartbeats.fence_exited_broker(params, driver.timeline().applied(), broker);
         driver.append(now, records);

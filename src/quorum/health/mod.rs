@@ -49,6 +49,8 @@ pub(crate) struct HealthMonitor {
     awake_since: Instant,
     /// When a controller's host last refused a connection.
     refused_at: Instant,
+    /// When a follower last acknowledged records. It would not if this broker had been fenced.
+    followed_at: Instant,
     silent_peers: Vec<NodeId>,
     /// Set while other brokers have probably taken over: when clients are disconnected next.
     disconnect_at: Option<Instant>,
@@ -91,6 +93,7 @@ impl HealthMonitor {
             is_collecting: false,
             awake_since: Instant::ZERO,
             refused_at: Instant::ZERO,
+            followed_at: Instant::ZERO,
             silent_peers: Vec::new(),
             disconnect_at: None,
         }
@@ -153,9 +156,10 @@ impl HealthMonitor {
     fn next_check(&mut self, now: Instant, situation: Situation<'_>) -> HealthCheck {
         let may_act = situation.mode == DemotionMode::Act;
         let contact = situation.heard_at.max(self.refused_at);
-        let is_cut_off = may_act
-            && (self.observed(now, Some(contact)) >= self.controller_timeout
-                || self.observed(now, situation.waiting_since) >= STALL_TIMEOUT);
+        let is_isolated = self.observed(now, Some(contact)) >= self.controller_timeout
+            && now.since(self.followed_at) >= PEER_TIMEOUT;
+        let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
+        let is_cut_off = may_act && (is_isolated || is_stalled);
         let disconnects_clients = is_cut_off && self.disconnect_at.is_some_and(|at| at <= now);
         if disconnects_clients {
             self.disconnect_at = Some(now + DISCONNECT_INTERVAL);
@@ -166,6 +170,9 @@ impl HealthMonitor {
 
     fn report(&mut self, now: Instant, situation: Situation<'_>) -> HealthReport {
         let mut all = std::mem::take(&mut self.collected);
+        if all.followers.iter().any(|it| !it.is_pending) {
+            self.followed_at = now;
+        }
         all.keep_medians();
         self.silent_peers =
             all.leaders.iter().filter(|it| it.1 >= PEER_TIMEOUT).map(|it| it.0).collect();

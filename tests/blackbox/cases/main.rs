@@ -22,6 +22,7 @@ mod coordinator_limits;
 mod corruption;
 mod damaged_replicas;
 mod data_interchange;
+mod demotion;
 mod deployment;
 mod descriptors;
 mod dev;

@@ -43,6 +43,10 @@ fn pause(cluster: &mut Cluster, seconds: u64) {
     cluster.runner.inject(Fault::Pause(0, Duration::from_secs(seconds))).unwrap();
 }
 
+fn write_for(cluster: &mut Cluster, seconds: u64) {
+    cluster.time_until(seconds * 1_000, 200, |it| it.write("orders", RECORD) < 0);
+}
+
 /// The error of a write with `acks=1` to node 0, or `None` if it closes the connection.
 fn write_to_first(cluster: &mut Cluster) -> Option<ErrorCode> {
     let write = cluster.begin_write_to(0, "orders", 1, RECORD);
@@ -85,9 +89,14 @@ fn the_mode_chooses_between_acting_reporting_and_neither() {
 
 #[test]
 fn an_explicit_session_timeout_keeps_a_silent_leader() {
-    let mut it = cluster(&[("broker.session.timeout.ms", "30000")]);
-    pause(&mut it, 25);
-    assert_eq!(it.time_until(45_000, 100, |it| it.leader("orders", 0) != 0), None);
+    let session = ("broker.session.timeout.ms", "30000");
+    for configs in [&[session][..], &[session, ("broker.heartbeat.interval.ms", "5000")]] {
+        let mut it = cluster(configs);
+        for seconds in [4, 7, 22] {
+            pause(&mut it, seconds);
+            assert_eq!(it.time_until(41_000, 100, |it| it.leader("orders", 0) != 0), None);
+        }
+    }
 }
 
 #[test]
@@ -166,4 +175,68 @@ fn a_distant_follower_catches_up_with_more_than_one_partition_limit_per_round_tr
     it.start(2);
     let waited = it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
     assert!(waited < 25 * 200, "30 MB took {waited} ms");
+}
+
+#[test]
+fn a_demoted_broker_replaces_one_that_is_killed_at_once() {
+    for is_still_slow in [false, true] {
+        let mut it = cluster(&[]);
+        it.move_leader("orders", &[1, 0, 2]);
+        write_for(&mut it, 5);
+        if is_still_slow {
+            it.world().set_link(0, Link { distance: Duration::from_millis(40), loss_percent: 0 });
+            write_for(&mut it, 20);
+        } else {
+            pause(&mut it, 5);
+            write_for(&mut it, 7);
+        }
+        assert_eq!(it.partition("orders", 0).isr.len(), 2);
+        it.kill(1);
+        let replaced = |it: &mut Cluster| it.partition("orders", 0).isr == [NodeId(3), NodeId(1)];
+        assert!(it.wait_until("it is replaced", replaced) < 2_000, "{is_still_slow}");
+    }
+}
+
+#[test]
+fn a_throttle_does_not_keep_a_demoted_broker_behind() {
+    let mut it = cluster(&[]);
+    it.move_leader("orders", &[1, 0, 2]);
+    let rates = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+    (0..3).for_each(|node| it.alter(Entity::Broker(node), &rates.map(|key| (key, "10"))));
+    let lists =
+        ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+    it.alter(Entity::Topic("orders"), &lists.map(|key| (key, "*")));
+    pause(&mut it, 5);
+    write_for(&mut it, 6);
+    assert_eq!(it.partition("orders", 0).isr.len(), 2);
+    write_for(&mut it, 20);
+    assert_eq!(it.partition("orders", 0).isr.len(), 3);
+}
+
+#[test]
+fn client_ports_that_no_broker_reaches_any_more_do_not_hide_other_faults() {
+    let protocols = "PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT,CONTROLLER:PLAINTEXT";
+    let mut it = cluster(&[
+        ("inter.broker.listener.name", "PEERS"),
+        ("listener.security.protocol.map", protocols),
+    ]);
+    (0..3).for_each(|node| it.world().block_port(node, PORT, Duration::from_secs(100)));
+    assert_eq!(it.time_until(30_000, 100, |it| it.image().demotions().count() > 0), None);
+    pause(&mut it, 6);
+    assert!(it.wait_until("it is demoted", |it| it.leader("orders", 0) != 0) < 4_000);
+}
+
+#[test]
+fn without_a_controller_one_lost_follower_sends_no_client_away_while_another_fetches() {
+    let mut it = cluster(&[]);
+    it.create_topic("kept", &[0, 1], &[]);
+    it.create_topic("lost", &[0, 2], &[]);
+    cut(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
+    it.kill(2);
+    for _ in 0..40 {
+        it.write("kept", RECORD);
+        let write = it.begin_write("lost", 1, RECORD);
+        it.finish_write(write);
+        it.run_ms(500);
+    }
 }

@@ -198,7 +198,9 @@ fn a_stream_under_constant_load_stays_in_sync() {
 #[test]
 fn a_stalled_follower_holds_one_window_and_delays_no_other() {
     const WINDOW_BYTES: u64 = 200_000;
-    let settings = |_| vec![("replica.fetch.response.max.bytes", "200000")];
+    // The stalled follower must stay in the ISR.
+    let settings =
+        |_| vec![("replica.fetch.response.max.bytes", "200000"), ("corelane.demotion.mode", "off")];
     let mut cluster = cluster(1, 40, settings);
     let connection = cluster.connect(LEADER);
     cluster.world().pause(2, Duration::from_secs(4));

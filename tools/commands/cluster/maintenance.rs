@@ -7,7 +7,6 @@
 use base::{SortedMap, SortedSet};
 use clap::{Args, Subcommand, value_parser};
 use client::Result;
-use cluster_query::Quorum;
 use protocol::Str;
 use protocol::metadata_response::MetadataResponsePartition;
 
@@ -67,7 +66,7 @@ impl Options {
         if !moves::registered_brokers(session).contains_key(&id) {
             return Err(fatal(format!("broker {id} does not exist")));
         }
-        if controller_demotes(session) {
+        if stored.get(&id).is_none_or(Orders::is_empty) && records::controller_demotes(session) {
             return self.demote(session, stored);
         }
         let snapshot = Snapshot::of_reachable(session, &[])?;
@@ -104,14 +103,18 @@ impl Options {
     fn demote(&self, session: &mut Session, stored: &SortedMap<i32, Orders>) -> Result<Report> {
         let id = self.broker;
         let mut plan = hand_over(&session.metadata, id, &|it| stored.contains_key(&it));
+        plan.retain(|it, _| state(session, it).is_some_and(|it| it.leader_id == id));
         for ((topic, index), order) in plan.iter_mut().filter(|it| it.1.is_ok()) {
             *order = Ok(session.metadata.partition(topic, *index)?.replica_nodes.clone());
         }
         let table = table(&session.metadata, &plan)?;
         if !self.dry_run {
-            records::begin_maintenance(session, id, stored.get(&id).unwrap_or(&Orders::new()))
+            records::begin_maintenance(session, id, &Orders::new())
                 .map_err(|it| it.context("cannot store the maintenance"))?;
             await_handover(session, id, &mut plan)?;
+            terminal::note(&format!(
+                "Broker {id} is in maintenance until `cluster maintenance end {id}`."
+            ));
         }
         let status = if self.dry_run { "dry-run" } else { "elected" };
         let outcomes = Vec::from_iter(plan.into_values().map(|it| it.map(|_| status)));
@@ -174,6 +177,7 @@ impl Options {
             }
             if is_end && outcomes.values().all(Result::is_ok) {
                 records::end_maintenance(session, self.broker)?;
+                terminal::note("The maintenance has ended; `cluster elect` retries any election.");
             }
             outcomes.extend(elect(session, &targets));
         }
@@ -181,11 +185,6 @@ impl Options {
         report.is_json_only = plan.is_empty();
         Ok(report)
     }
-}
-
-/// A principal that may not describe the quorum gets the method that works with any controller.
-fn controller_demotes(session: &mut Session) -> bool {
-    Quorum::describe(session).is_ok_and(|it| it.unhealthy.is_some())
 }
 
 /// Waits until the brokers show other leaders, and fails the partitions that get none in time.

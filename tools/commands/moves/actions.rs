@@ -144,9 +144,10 @@ pub(crate) fn elect(
             for it in topic.partition_result {
                 let result = match it.error_code {
                     ErrorCode::ELECTION_NOT_NEEDED => Ok(()),
-                    ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => {
-                        Err(fatal("its first replica is down or out of sync; see `cluster status`"))
-                    }
+                    ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => Err(fatal(
+                        "its first replica is down, out of sync, demoted or in \
+                             maintenance; see `cluster status`",
+                    )),
                     code => check(code, &it.error_message),
                 };
                 results.insert((topic.topic.clone(), it.partition_id), result);

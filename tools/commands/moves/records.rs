@@ -56,6 +56,12 @@ pub(crate) fn maintenance(session: &mut Session) -> Result<SortedMap<i32, Orders
     Ok(brokers)
 }
 
+/// Whether the controller itself keeps leadership off a broker in maintenance.
+/// A principal that may not describe the quorum gets the method that works with any controller.
+pub(crate) fn controller_demotes(session: &mut Session) -> bool {
+    cluster_query::Quorum::describe(session).is_ok_and(|it| it.unhealthy.is_some())
+}
+
 /// A warning for each broker in maintenance that these tasks make a preferred leader. Moving a
 /// replica needs no permission to read the records, so there is none without it.
 pub(crate) fn leaders_in_maintenance(session: &mut Session, tasks: &[Task]) -> Vec<String> {
@@ -69,7 +75,7 @@ pub(crate) fn leaders_in_maintenance(session: &mut Session, tasks: &[Task]) -> V
              `cluster maintenance start {id}` afterwards"
         )
     };
-    brokers.map(warning).collect()
+    brokers.filter(|_| !controller_demotes(session)).map(warning).collect()
 }
 
 /// Begins or updates a broker's maintenance. `orders` must include those that it has stored.

@@ -37,7 +37,7 @@ pub(super) struct Fixture {
     pub(super) files: Certificates,
     bootstrap: String,
     config: String,
-    is_kafka: bool,
+    pub(super) is_kafka: bool,
 }
 
 impl Fixture {

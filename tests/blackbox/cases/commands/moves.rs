@@ -82,8 +82,10 @@ pub(super) fn maintenance(it: &Fixture) {
     assert_eq!(state(), before);
     it.run("cluster maintenance start 1", "").fails().says("alone-0 has no other in-sync replica");
     let drained = state();
-    assert_eq!((&*drained[0], &drained[2]), ("3 3,2,1", &before[2]));
-    assert!(drained[1].ends_with(",1") && !drained[1].starts_with('1'), "{drained:?}");
+    // Only Kafka's controller needs another order.
+    let (first, order) = if it.is_kafka { ("3 3,2,1", ",1") } else { ("3 1,2,3", " 1,2,3") };
+    assert_eq!((&*drained[0], &drained[2]), (first, &before[2]));
+    assert!(drained[1].ends_with(order) && !drained[1].starts_with('1'), "{drained:?}");
     assert_eq!(it.rows("cluster maintenance list", "brokers", "{broker}"), ["1"]);
     it.run("cluster status", "").says("Broker 1 is in maintenance");
     it.fails("cluster rebalance --yes", "broker 1 is in maintenance");
@@ -93,7 +95,10 @@ pub(super) fn maintenance(it: &Fixture) {
     assert!(state().iter().all(|it| it.starts_with('2')));
     let last = it.run("cluster maintenance start 2 --dry-run --json", "").fails();
     last.says("led-0 has its other in-sync replicas on brokers in maintenance");
-    it.ok("cluster reassign start -t led --balance --dry-run").says("broker 1 is in maintenance");
+    if it.is_kafka {
+        it.ok("cluster reassign start -t led --balance --dry-run")
+            .says("broker 1 is in maintenance");
+    }
     it.ok("cluster maintenance end 1");
     it.ok("cluster maintenance end 3");
     assert_eq!(state(), before);

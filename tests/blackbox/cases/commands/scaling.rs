@@ -121,7 +121,11 @@ fn interruptions_leave_no_throttle(it: &Fixture) {
 
     kill(start_slowly(it, &format!("cluster decommission 2 {YES}")));
     assert!(configs(it).contains(&"cordoned.log.dirs=*".to_owned()));
-    it.fails("cluster maintenance start 2", "broker 2 is cordoned");
+    if it.is_kafka {
+        it.fails("cluster maintenance start 2", "broker 2 is cordoned");
+    } else {
+        it.run("cluster maintenance start 2 --dry-run", "").says("dry-run");
+    }
     it.fails("cluster decommission 2 --cancel", "pass --yes to cancel");
     assert_eq!(it.rows("cluster decommission 2 --cancel --yes", "", "{uncordoned}"), ["2"]);
     assert_eq!(moving(it), 0);

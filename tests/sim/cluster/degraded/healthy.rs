@@ -29,9 +29,10 @@ pub(super) fn set_up(watch: &mut Watch<'_>) {
 
 pub(super) fn run(watch: &mut Watch<'_>) -> Result<(), Violation> {
     let (brokers, partitions) = (watch.plan.brokers(), watch.plan.topics[0].partitions);
-    for _ in 0..2 {
+    let first = watch.rng.below(6);
+    for stage in [first, (first + 1 + watch.rng.below(5)) % 6] {
         let hot = watch.rng.below(partitions as u64) as usize;
-        match watch.rng.below(6) {
+        match stage {
             0 => (0..partitions).for_each(|it| watch.burst(0, (Mix::Data, it), 200 / partitions)),
             1 => (0..STAGE_SECONDS).for_each(|at| watch.burst(at, (Mix::Produce(-1), hot), 8)),
             2 => {
@@ -54,17 +55,17 @@ pub(super) fn run(watch: &mut Watch<'_>) -> Result<(), Violation> {
             _ => {
                 let us = pick(&mut watch.rng, &[300_000, 7_000_000]);
                 let fault = DirectoryFault::SlowSyncs(Delay::us(us, us + 300_000));
-                let directory = watch.plan.last_directory();
                 for &node in &brokers {
-                    watch.run.inject(Fault::Directory(node, directory, Some(fault)))?;
-                    let repair = Fault::Directory(node, directory, None);
+                    watch.run.inject(Fault::Directory(node, "/", Some(fault)))?;
+                    let repair = Fault::Directory(node, "/", None);
                     watch
                         .run
                         .schedule(Duration::from_secs(if us > 1_000_000 { 1 } else { 16 }), repair);
                 }
             }
         }
-        watch.pass(Duration::from_secs(STAGE_SECONDS), Duration::MAX)?;
+        let outcome = watch.pass(Duration::from_secs(STAGE_SECONDS), Duration::MAX);
+        outcome.map_err(|it| Violation(format!("{it}; in stage {stage} after {first}")))?;
     }
     Ok(())
 }
