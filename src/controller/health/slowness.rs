@@ -170,7 +170,7 @@ impl History {
         doubted: &SortedSet<NodeId>,
         accuses: fn(u32) -> bool,
     ) -> Option<Finding> {
-        let (mut evidence, mut directories) = (None, Vec::new());
+        let (mut evidence, mut directories, mut has_prompt) = (None, Vec::new(), false);
         for (directory, links) in &self.links {
             let (mut tally, mut witnesses, mut fastest) = (Tally::default(), 0, Duration::ZERO);
             for (leader, link) in links {
@@ -183,6 +183,7 @@ impl History {
                     tally.defenders += 1;
                 }
             }
+            has_prompt |= tally.defenders > 0;
             let needs_two = witnesses > 1 || tally.accusers.iter().any(|it| doubted.contains(it));
             if tally.convicts(1 + usize::from(needs_two)) {
                 let (own, other) = (tally.wait.as_millis(), fastest.as_millis());
@@ -193,6 +194,8 @@ impl History {
                 directories.push(*directory);
             }
         }
+        // Only a prompt directory shows that the fault is in a disk, and not in the link.
+        directories.retain(|_| has_prompt);
         Some(Finding::new(Cause::Slow, evidence?).within(broker, directories))
     }
 }
