@@ -103,7 +103,7 @@ pub struct Nodes {
     pub quorum: QuorumHealth,
     /// The nodes whose clocks disagree with the others, and the milliseconds that each is ahead.
     pub clock_skews: SortedMap<i32, i64>,
-    /// The controller's sentence about each broker that it finds unhealthy.
+    /// The controller's description of each broker that it finds unhealthy.
     pub unhealthy: Vec<String>,
 }
 

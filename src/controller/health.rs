@@ -26,7 +26,7 @@ use metadata::{
 use protocol::health::{DemotionMode, HealthReport, OBSERVER_PAUSE, STALL_TIMEOUT};
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
-use self::diagnosis::{Examination, Standard};
+use self::diagnosis::{Diagnoser, Threshold};
 use self::evidence::Evidence;
 use self::finding::{Finding, Findings};
 use self::slowness::Slowness;
@@ -170,9 +170,9 @@ impl BrokerHealth {
             self.slowness = Slowness::default();
             return self.verdicts.clear();
         }
-        let examination = Examination::new(now, params.node, image, &self.evidence);
-        let mut suspects = examination.diagnose(Standard::Suspicion);
-        // A firewall between the brokers can block all probes for good, and harm nobody.
+        let diagnoser = Diagnoser::new(now, params.node, image, &self.evidence);
+        let mut suspects = diagnoser.diagnose(Threshold::Suspicion);
+        // A firewall between the brokers can block all probes without affecting clients.
         let closed = suspects.values().filter(|it| it.cause == Cause::Listener).count();
         if closed > demotions_max(image) {
             self.closed_at = Some(now);
@@ -182,14 +182,14 @@ impl BrokerHealth {
         {
             log_outage(now, self.outage_at.replace(now), &suspects);
         }
-        let calm = self.outage_at.map_or(Duration::MAX, |at| now.since(at));
-        let mut proven = examination.diagnose(Standard::Proof { calm });
+        let since_outage = self.outage_at.map_or(Duration::MAX, |at| now.since(at));
+        let mut proven = diagnoser.diagnose(Threshold::Proof { since_outage });
         // Probes back off, so they notice the end of such a block at different times.
         if self.closed_at.is_some_and(|at| now.since(at) < 3 * STALL_TIMEOUT) {
             proven.retain(|_, it| it.cause != Cause::Listener);
         }
         let is_excused = |id: &NodeId| self.evidence.is_excused(now, *id, self.silence_allowed);
-        self.slowness.retain(image, |id| !calm.is_zero() && !is_excused(&id));
+        self.slowness.retain(image, |id| !since_outage.is_zero() && !is_excused(&id));
         let (lagging, slow) = self.slowness.diagnose(now, image);
         let late = slow.len() + lagging.keys().filter(|id| !slow.contains_key(id)).count();
         if late <= demotions_max(image) {

@@ -28,7 +28,7 @@ pub struct HealthReport {
     pub lag_time: Duration,
     /// Its static `min.insync.replicas`.
     pub min_isr: u32,
-    /// Whether it was told to shut down.
+    /// Whether its shutdown has been requested.
     pub is_stopping: bool,
     /// Whether one of its cores has no idle time.
     pub is_saturated: bool,
@@ -97,7 +97,7 @@ pub enum DemotionMode {
     Act,
 }
 
-/// A sentence about each unhealthy broker.
+/// A description of each unhealthy broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnhealthyBrokers(pub Vec<String>);
 

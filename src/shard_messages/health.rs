@@ -32,7 +32,7 @@ pub struct ShardHealth {
 }
 
 impl ShardHealth {
-    /// Keeps the median for each peer, so that one partition or connection accuses nobody.
+    /// Keeps the median for each peer, so that one partition or connection causes no finding.
     pub fn keep_medians(&mut self) {
         self.leaders = medians(&mut self.leaders, |it| it.0);
         self.followers = medians(&mut self.followers, |it| (it.node, it.directory));

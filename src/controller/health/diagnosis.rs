@@ -15,60 +15,60 @@ use protocol::health::{HealthReport, PEER_TIMEOUT, STALL_TIMEOUT};
 use super::evidence::{Evidence, LATENESS_MAX};
 use super::finding::{Finding, Findings, Tally};
 
-/// A witness that has waited for less speaks for the broker, and a longer wait is suspicious.
+/// An observer that has waited for less counts as a success, and a longer wait is suspicious.
 const SUSPICIOUS_WAIT: Duration = Duration::from_secs(1);
 
 /// How strong the evidence must be.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Standard {
+pub(super) enum Threshold {
     /// Enough to see that many brokers suffer alike, or that one has not recovered.
     Suspicion,
-    /// Enough to demote. No wait counts for more than `calm`, the time since many have suffered.
-    Proof { calm: Duration },
+    /// Enough to demote. No wait counts for more than `since_outage`.
+    Proof { since_outage: Duration },
 }
 
-/// Each witness, and for how long it has waited.
+/// Each observer, and for how long it has waited.
 type Waits = Vec<(NodeId, Duration)>;
 
 /// What the others say about one broker.
 #[derive(Debug, Default)]
-struct Testimony<'a> {
+struct Observations<'a> {
     of_followers: Waits,
     of_leaders: Waits,
     by_listener: SortedMap<&'a str, Waits>,
 }
 
 #[derive(Debug)]
-pub(super) struct Examination<'a> {
+pub(super) struct Diagnoser<'a> {
     now: Instant,
     controller: NodeId,
     image: &'a Image,
     evidence: &'a Evidence,
     /// For each unfenced broker.
-    testimony: SortedMap<NodeId, Testimony<'a>>,
+    observations: SortedMap<NodeId, Observations<'a>>,
 }
 
-impl Standard {
+impl Threshold {
     fn is_met(self, wait: Duration, timeout: Duration) -> bool {
         match self {
             Self::Suspicion => wait >= SUSPICIOUS_WAIT,
-            Self::Proof { calm } => wait.min(calm) >= timeout,
+            Self::Proof { since_outage } => wait.min(since_outage) >= timeout,
         }
     }
 
     fn tally(self, waits: &[(NodeId, Duration)], timeout: Duration) -> Tally {
         let mut tally = Tally::default();
-        for &(witness, wait) in waits {
-            tally.defenders += usize::from(wait < SUSPICIOUS_WAIT);
+        for &(observer, wait) in waits {
+            tally.successes += usize::from(wait < SUSPICIOUS_WAIT);
             if self.is_met(wait, timeout) {
-                tally.accuse(witness, wait);
+                tally.add_complaint(observer, wait);
             }
         }
         tally
     }
 }
 
-impl<'a> Examination<'a> {
+impl<'a> Diagnoser<'a> {
     pub(super) fn new(
         now: Instant,
         controller: NodeId,
@@ -76,58 +76,61 @@ impl<'a> Examination<'a> {
         evidence: &'a Evidence,
     ) -> Self {
         let brokers = || image.alive_brokers().map(|it| it.id);
-        let mut testimony = SortedMap::from_iter(brokers().map(|id| (id, Testimony::default())));
-        for (witness, report) in brokers().filter_map(|id| Some((id, evidence.fresh(now, id)?))) {
+        let mut observations =
+            SortedMap::from_iter(brokers().map(|id| (id, Observations::default())));
+        for (observer, report) in brokers().filter_map(|id| Some((id, evidence.fresh(now, id)?))) {
             for (leader, wait) in &report.leaders {
-                let Some(it) = testimony.get_mut(leader) else { continue };
-                it.of_followers.push((witness, *wait));
+                let Some(it) = observations.get_mut(leader) else { continue };
+                it.of_followers.push((observer, *wait));
             }
             for ack in &report.followers {
-                let Some(it) = testimony.get_mut(&ack.node) else { continue };
-                it.of_leaders.push((witness, ack.time * u32::from(ack.is_pending)));
+                let Some(it) = observations.get_mut(&ack.node) else { continue };
+                it.of_leaders.push((observer, ack.time * u32::from(ack.is_pending)));
             }
             for probe in &report.listeners {
-                let Some(it) = testimony.get_mut(&probe.node) else { continue };
-                it.by_listener.entry(&probe.name).or_default().push((witness, probe.failure));
+                let Some(it) = observations.get_mut(&probe.node) else { continue };
+                it.by_listener.entry(&probe.name).or_default().push((observer, probe.failure));
             }
         }
-        Self { now, controller, image, evidence, testimony }
+        Self { now, controller, image, evidence, observations }
     }
 
-    pub(super) fn diagnose(&self, standard: Standard) -> Findings {
+    pub(super) fn diagnose(&self, threshold: Threshold) -> Findings {
         // An outage of all disks also ends a controller's epoch, so its successor has not seen it.
-        let for_disks = match standard {
-            Standard::Proof { calm } => {
-                Standard::Proof { calm: calm.min(self.evidence.tenure(self.now)) }
+        let for_disks = match threshold {
+            Threshold::Proof { since_outage } => {
+                Threshold::Proof { since_outage: since_outage.min(self.evidence.tenure(self.now)) }
             }
-            Standard::Suspicion => standard,
+            Threshold::Suspicion => threshold,
         };
         let examine = |broker: &Broker| match self.evidence.fresh(self.now, broker.id) {
-            None => self.silence(broker.id, standard),
+            None => self.silence(broker.id, threshold),
             // A stalled shard explains what the others see, and may be waiting for a healthy disk.
             Some(report) if report.shard_stall >= SUSPICIOUS_WAIT => {
                 own_trouble(broker, report, for_disks)
             }
             Some(report) => own_trouble(broker, report, for_disks)
-                .or_else(|| self.lost_leaders(broker.id, report, standard))
-                .or_else(|| self.lost_followers(broker.id, report, standard))
-                .or_else(|| self.closed_listener(broker.id, standard)),
+                .or_else(|| self.lost_leaders(broker.id, report, threshold))
+                .or_else(|| self.lost_followers(broker.id, report, threshold))
+                .or_else(|| self.closed_listener(broker.id, threshold)),
         };
         let active = self.image.alive_brokers().filter(|it| it.is_active());
         active.filter_map(|it| Some((it.id, examine(it)?))).collect()
     }
 
-    fn silence(&self, broker: NodeId, standard: Standard) -> Option<Finding> {
-        let Testimony { of_followers, of_leaders, .. } = &self.testimony[&broker];
+    fn silence(&self, broker: NodeId, threshold: Threshold) -> Option<Finding> {
+        let Observations { of_followers, of_leaders, .. } = &self.observations[&broker];
         let waits = [&of_followers[..], of_leaders].concat();
-        let tally = standard.tally(&waits, PEER_TIMEOUT);
-        let is_late = standard.is_met(self.evidence.lateness(self.now, broker), PEER_TIMEOUT);
-        // The controller is a second witness, except to its own broker while there may be another.
-        let is_alone = tally.accusers == [self.controller]
-            && waits.iter().any(|(witness, _)| *witness != self.controller);
-        let is_silent = match standard {
-            Standard::Suspicion => is_late && tally.defenders == 0,
-            Standard::Proof { .. } => tally.convicts(if is_late && !is_alone { 1 } else { 2 }),
+        let tally = threshold.tally(&waits, PEER_TIMEOUT);
+        let is_late = threshold.is_met(self.evidence.lateness(self.now, broker), PEER_TIMEOUT);
+        // The controller is a second observer, except to its own broker while there may be another.
+        let is_alone = tally.complaints == [self.controller]
+            && waits.iter().any(|(observer, _)| *observer != self.controller);
+        let is_silent = match threshold {
+            Threshold::Suspicion => is_late && tally.successes == 0,
+            Threshold::Proof { .. } => {
+                tally.is_conclusive(if is_late && !is_alone { 1 } else { 2 })
+            }
         };
         is_silent.then(|| {
             let wait = seconds(tally.wait);
@@ -140,19 +143,20 @@ impl<'a> Examination<'a> {
         &self,
         broker: NodeId,
         report: &HealthReport,
-        standard: Standard,
+        threshold: Threshold,
     ) -> Option<Finding> {
         let is_reached_by_others = |leader| {
-            let mut waits = self.testimony.get(&leader).into_iter().flat_map(|it| &it.of_followers);
-            waits.any(|(witness, wait)| *witness != broker && *wait < SUSPICIOUS_WAIT)
+            let mut waits =
+                self.observations.get(&leader).into_iter().flat_map(|it| &it.of_followers);
+            waits.any(|(observer, wait)| *observer != broker && *wait < SUSPICIOUS_WAIT)
         };
         let waits = report.leaders.iter().copied().filter(|it| is_reached_by_others(it.0));
-        let tally = standard.tally(&Vec::from_iter(waits), PEER_TIMEOUT);
-        // Its only leader is a second witness if that waits too.
-        let own = &self.testimony[&broker];
-        let is_confirmed =
-            report.leaders.len() == 1 && standard.tally(&own.of_leaders, PEER_TIMEOUT).convicts(1);
-        tally.convicts(if is_confirmed { 1 } else { 2 }).then(|| {
+        let tally = threshold.tally(&Vec::from_iter(waits), PEER_TIMEOUT);
+        // Its only leader is a second observer if that waits too.
+        let own = &self.observations[&broker];
+        let is_confirmed = report.leaders.len() == 1
+            && threshold.tally(&own.of_leaders, PEER_TIMEOUT).is_conclusive(1);
+        tally.is_conclusive(if is_confirmed { 1 } else { 2 }).then(|| {
             let evidence = format!("it could not fetch from {tally} for {}", seconds(tally.wait));
             Finding::new(Cause::Leaders, evidence)
         })
@@ -162,20 +166,21 @@ impl<'a> Examination<'a> {
         &self,
         broker: NodeId,
         report: &HealthReport,
-        standard: Standard,
+        threshold: Threshold,
     ) -> Option<Finding> {
         // Until its next heartbeat is overdue, it may just as well be silent.
         let timeout = PEER_TIMEOUT.max(report.interval + LATENESS_MAX);
-        let tally = standard.tally(&self.testimony[&broker].of_followers, timeout);
-        tally.convicts(2).then(|| {
+        let tally = threshold.tally(&self.observations[&broker].of_followers, timeout);
+        tally.is_conclusive(2).then(|| {
             let evidence = format!("{tally} could not fetch from it for {}", seconds(tally.wait));
             Finding::new(Cause::Followers, evidence)
         })
     }
 
-    fn closed_listener(&self, broker: NodeId, standard: Standard) -> Option<Finding> {
-        self.testimony[&broker].by_listener.iter().find_map(|(name, waits)| {
-            let tally = Some(standard.tally(waits, STALL_TIMEOUT)).filter(|it| it.convicts(2))?;
+    fn closed_listener(&self, broker: NodeId, threshold: Threshold) -> Option<Finding> {
+        self.observations[&broker].by_listener.iter().find_map(|(name, waits)| {
+            let tally =
+                Some(threshold.tally(waits, STALL_TIMEOUT)).filter(|it| it.is_conclusive(2))?;
             let wait = seconds(tally.wait);
             let evidence = format!("{tally} could not connect to its listener {name} for {wait}");
             Some(Finding::new(Cause::Listener, evidence))
@@ -183,14 +188,14 @@ impl<'a> Examination<'a> {
     }
 }
 
-fn own_trouble(broker: &Broker, report: &HealthReport, standard: Standard) -> Option<Finding> {
+fn own_trouble(broker: &Broker, report: &HealthReport, threshold: Threshold) -> Option<Finding> {
     // A broker that is stopping is about to lose its partitions anyway.
     let timeout = if report.is_stopping { SUSPICIOUS_WAIT } else { STALL_TIMEOUT };
-    let stalled = report.directories.iter().filter(|it| standard.is_met(it.stall, timeout));
-    if standard.is_met(report.metadata_stall, timeout) {
+    let stalled = report.directories.iter().filter(|it| threshold.is_met(it.stall, timeout));
+    if threshold.is_met(report.metadata_stall, timeout) {
         let wait = seconds(report.metadata_stall);
         Some(Finding::new(Cause::Metadata, format!("its metadata log waited {wait} for the disk")))
-    } else if standard.is_met(report.shard_stall, timeout) {
+    } else if threshold.is_met(report.shard_stall, timeout) {
         let wait = seconds(report.shard_stall);
         let evidence = format!("a shard was blocked for {wait}; check its disks");
         Some(Finding::new(Cause::Shard, evidence))

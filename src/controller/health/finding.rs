@@ -1,4 +1,4 @@
-//! The result of a diagnosis, and the count of witnesses behind it.
+//! The result of a diagnosis, and the count of observers behind it.
 
 use std::fmt;
 
@@ -17,12 +17,12 @@ pub(super) struct Finding {
     pub(super) evidence: String,
 }
 
-/// What the witnesses say about one subject. It is displayed as the names of the accusers.
+/// What the observers say about one subject. It is displayed as the observers that complain.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    pub(super) accusers: Vec<NodeId>,
-    pub(super) defenders: usize,
-    /// The shortest wait of an accuser.
+    pub(super) complaints: Vec<NodeId>,
+    pub(super) successes: usize,
+    /// The shortest wait in a complaint.
     pub(super) wait: Duration,
 }
 
@@ -42,23 +42,23 @@ impl Finding {
 }
 
 impl Tally {
-    pub(super) fn accuse(&mut self, witness: NodeId, wait: Duration) {
-        self.wait = if self.accusers.is_empty() { wait } else { self.wait.min(wait) };
-        if !self.accusers.contains(&witness) {
-            self.accusers.push(witness);
+    pub(super) fn add_complaint(&mut self, observer: NodeId, wait: Duration) {
+        self.wait = if self.complaints.is_empty() { wait } else { self.wait.min(wait) };
+        if !self.complaints.contains(&observer) {
+            self.complaints.push(observer);
         }
     }
 
-    /// Whether there are this many accusers, and they are more than two thirds of the witnesses.
+    /// Whether there are this many complaints, and they are more than two thirds of the observers.
     /// A zone that has lost its link to another is no such majority.
-    pub(super) fn convicts(&self, accusers_min: usize) -> bool {
-        self.accusers.len() >= accusers_min && self.accusers.len() > 2 * self.defenders
+    pub(super) fn is_conclusive(&self, complaints_min: usize) -> bool {
+        self.complaints.len() >= complaints_min && self.complaints.len() > 2 * self.successes
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.accusers[..] {
+        match &self.complaints[..] {
             [only] => write!(formatter, "broker {only}"),
             many if many.len() > NAMED_MAX => write!(formatter, "{} brokers", many.len()),
             few => {

@@ -16,7 +16,7 @@ const LATE_TIME_MIN: Duration = Duration::from_millis(50);
 const PART_SLOTS: u32 = 10;
 const PART: u32 = (1 << PART_SLOTS) - 1;
 const WINDOW: u32 = (1 << (3 * PART_SLOTS)) - 1;
-/// A leader accuses a follower with this many late samples, if each part of the window has one.
+/// A leader complains of a follower with this many late samples, if each part of the window has one.
 const LATE_SAMPLES_MIN: u32 = 6;
 /// A broker is busy at this multiple of its own usual traffic, or of the median broker's.
 const BUSY_FACTOR: f32 = 2.0;
@@ -115,11 +115,11 @@ impl Slowness {
 
     /// The leaders that find several brokers late, which suggests a fault of their own link.
     fn doubted_leaders(&self, now: Instant) -> SortedSet<NodeId> {
-        let (mut first_accused, mut doubted) = (SortedMap::new(), SortedSet::new());
+        let (mut first_late, mut doubted) = (SortedMap::new(), SortedSet::new());
         for (id, history) in &self.brokers {
             let links = history.links.values().flat_map(SortedMap::iter);
             for (leader, _) in links.filter(|it| it.1.late.at(now).count_ones() > 1) {
-                if *first_accused.entry(*leader).or_insert_with(|| id) != id {
+                if *first_late.entry(*leader).or_insert_with(|| id) != id {
                     doubted.insert(*leader);
                 }
             }
@@ -162,30 +162,30 @@ impl History {
             || self.recent_traffic > BUSY_FACTOR * (self.usual_traffic.0.min(median_traffic) + 1.0)
     }
 
-    /// `accuses` judges the late marks of one link.
+    /// `is_complaint` judges the late marks of one link.
     fn examine(
         &self,
         now: Instant,
         broker: &Broker,
         doubted: &SortedSet<NodeId>,
-        accuses: fn(u32) -> bool,
+        is_complaint: fn(u32) -> bool,
     ) -> Option<Finding> {
         let (mut evidence, mut directories, mut has_prompt) = (None, Vec::new(), false);
         for (directory, links) in &self.links {
-            let (mut tally, mut witnesses, mut fastest) = (Tally::default(), 0, Duration::ZERO);
+            let (mut tally, mut observers, mut fastest) = (Tally::default(), 0, Duration::ZERO);
             for (leader, link) in links {
                 let (samples, late) = (link.sampled.at(now).count_ones(), link.late.at(now));
-                witnesses += usize::from(samples >= LATE_SAMPLES_MIN);
-                if accuses(late) {
-                    tally.accuse(*leader, link.example.0);
+                observers += usize::from(samples >= LATE_SAMPLES_MIN);
+                if is_complaint(late) {
+                    tally.add_complaint(*leader, link.example.0);
                     fastest = fastest.max(link.example.1);
                 } else if samples > 10 * late.count_ones() {
-                    tally.defenders += 1;
+                    tally.successes += 1;
                 }
             }
-            has_prompt |= tally.defenders > 0;
-            let needs_two = witnesses > 1 || tally.accusers.iter().any(|it| doubted.contains(it));
-            if tally.convicts(1 + usize::from(needs_two)) {
+            has_prompt |= tally.successes > 0;
+            let needs_two = observers > 1 || tally.complaints.iter().any(|it| doubted.contains(it));
+            if tally.is_conclusive(1 + usize::from(needs_two)) {
                 let (own, other) = (tally.wait.as_millis(), fastest.as_millis());
                 evidence = Some(format!(
                     "{tally} repeatedly waited about {own} ms for it and {other} ms for other \

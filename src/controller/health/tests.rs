@@ -149,8 +149,8 @@ fn a_stalled_directory_demotes_only_its_replicas() {
             let progress = DirectoryProgress { id: stalled, path: "/d".into(), stall };
             it.directories.extend((id == 1).then_some(progress));
         });
-        let sentence = world.image.demotions().next().unwrap().to_string();
-        assert_eq!(sentence, "broker 1 is partly demoted (disk): writes waited 5.0 s for /d");
+        let description = world.image.demotions().next().unwrap().to_string();
+        assert_eq!(description, "broker 1 is partly demoted (disk): writes waited 5.0 s for /d");
         assert_eq!(world.state(0).0, leader);
     }
 }

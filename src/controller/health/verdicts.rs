@@ -83,9 +83,9 @@ impl Verdicts {
         self.release(now, image, |id| is_healthy(id) && !findings.contains_key(&id));
         for (id, finding) in findings {
             let broker = image.broker(id).expect("findings are about registered brokers");
-            self.convict(now, broker, finding);
+            self.add(now, broker, finding);
             if mode == DemotionMode::Act && self.has_room_for(image, id) {
-                self.current.get_mut(&id).expect("it was convicted").demotion.is_enforced = true;
+                self.current.get_mut(&id).expect("it was added").demotion.is_enforced = true;
             }
         }
         for verdict in self.current.values_mut() {
@@ -112,7 +112,7 @@ impl Verdicts {
         });
     }
 
-    fn convict(&mut self, now: Instant, broker: &Broker, finding: Finding) {
+    fn add(&mut self, now: Instant, broker: &Broker, finding: Finding) {
         if let Some(Verdict { demotion, .. }) = self.current.get_mut(&broker.id) {
             return widen(demotion, broker, finding);
         }

@@ -76,10 +76,10 @@ impl ListenerProbes {
         let mut previous = std::mem::take(&mut self.targets);
         let (node, active) = (self.node, || image.alive_brokers().filter(|it| it.is_active()));
         let ring = active().filter(|it| it.id > node).chain(active().filter(|it| it.id < node));
-        // A finding needs two witnesses.
+        // A finding needs two observers.
         let count = if active().count() > 2 { WATCHED_BROKERS } else { 0 };
         for broker in ring.take(count) {
-            // Nobody fetches from such a broker any more, so only a probe can show its recovery.
+            // No follower fetches from such a broker any more, so only a probe can show its recovery.
             let is_unused =
                 image.demotion(broker.id).is_some_and(|it| it.cause == Cause::Followers);
             for endpoint in &broker.endpoints {

@@ -111,7 +111,7 @@ fn an_explicit_lag_time_keeps_a_follower_and_one_that_cannot_follow_leads_until_
 }
 
 #[test]
-fn one_broken_link_has_one_witness_against_each_end() {
+fn one_broken_link_has_one_observer_against_each_end() {
     let mut it = cluster(&[]);
     cut(&mut it, &[(0, 1, PORT), (1, 0, PORT)], 25);
     assert_eq!(it.time_until(25_000, 100, |it| it.image().demotions().count() > 0), None);
