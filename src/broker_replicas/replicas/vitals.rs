@@ -39,8 +39,9 @@ impl Vitals {
         for (token, partition) in partitions.slice_mut(slots).filter(|it| it.1.is_replicated()) {
             let Some(log) = logs.get(token).filter(|log| log.is_open()) else { continue };
             let stall = &mut health.stalls[usize::from(log.directory())];
-            *stall = disk_wait(now, logs, token, partition).max(*stall);
-            time_followers(cx, log, partition, check.cut_off.as_deref(), health);
+            let wait = disk_wait(now, logs, token, partition);
+            *stall = wait.max(*stall);
+            time_followers(cx, (log, wait), partition, check.cut_off.as_deref(), health);
         }
         // A disk that completes other work is busy, and not stuck.
         self.disks.resize(count, (0, Instant::ZERO));
@@ -73,7 +74,7 @@ fn disk_wait(now: Instant, logs: &LogSet, token: Token, partition: &mut Partitio
 /// `silent_peers` is set while the node cannot learn of elections.
 fn time_followers(
     cx: &Context<'_>,
-    log: &ManagedLog,
+    (log, disk_wait): (&ManagedLog, Duration),
     partition: &mut Partition,
     silent_peers: Option<&[NodeId]>,
     health: &mut ShardHealth,
@@ -101,7 +102,10 @@ fn time_followers(
     }
     let is_abandoned = lost.is_some_and(|lost| {
         let isr = leader.isr();
-        isr.len() > 1 && isr.iter().all(|id| *id == cx.setup.node || lost.contains(id))
+        // Followers cannot be behind records that the leader has failed to write.
+        let is_unwritten = disk_wait >= PEER_TIMEOUT && log.written_end_offset() < log.end_offset();
+        isr.len() > 1
+            && (is_unwritten || isr.iter().all(|id| *id == cx.setup.node || lost.contains(id)))
     });
     health.has_abandoned |= is_abandoned;
     partition.watch.timed_after = Some(log.written_end_offset());

@@ -16,7 +16,7 @@ const LATE_TIME_MIN: Duration = Duration::from_millis(50);
 const PART_SLOTS: u32 = 10;
 const PART: u32 = (1 << PART_SLOTS) - 1;
 const WINDOW: u32 = (1 << (3 * PART_SLOTS)) - 1;
-/// A leader complains of a follower with this many late samples, if each part of the window has one.
+/// A complaint needs this many late samples, and one in each part of the window.
 const LATE_SAMPLES_MIN: u32 = 6;
 /// A broker is busy at this multiple of its own usual traffic, or of the median broker's.
 const BUSY_FACTOR: f32 = 2.0;

@@ -79,7 +79,7 @@ impl ListenerProbes {
         // A finding needs two observers.
         let count = if active().count() > 2 { WATCHED_BROKERS } else { 0 };
         for broker in ring.take(count) {
-            // No follower fetches from such a broker any more, so only a probe can show its recovery.
+            // No follower fetches from such a broker, so only a probe can show its recovery.
             let is_unused =
                 image.demotion(broker.id).is_some_and(|it| it.cause == Cause::Followers);
             for endpoint in &broker.endpoints {

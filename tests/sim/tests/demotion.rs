@@ -9,7 +9,7 @@ use sim::node::{CONTROLLER_PORT, PORT};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 use sim::scripted::{Cluster, Configs, Entity, Record};
-use sim_driver::{Direction, Link, Route};
+use sim_driver::{Delay, Direction, Link, Route};
 
 const RECORD: Record<'_> = ("key", Some(b"value"));
 const CONTROLLER: usize = 3;
@@ -239,4 +239,17 @@ fn without_a_controller_one_lost_follower_sends_no_client_away_while_another_fet
         it.finish_write(write);
         it.run_ms(500);
     }
+}
+
+#[test]
+fn a_leader_that_can_write_neither_records_nor_metadata_sends_its_clients_away() {
+    let mut it = cluster(&[]);
+    write_for(&mut it, 1);
+    let disk = it.world().disk_faults(0);
+    (disk.write, disk.writes_inline_percent) = (Delay::us(60_000_000, 60_000_000), 0);
+    let idle = it.connect(0);
+    it.send(idle, 3, &protocol::ApiVersionsRequest::default());
+    it.begin_write_to(0, "orders", -1, RECORD);
+    it.run_ms(8_000);
+    assert_eq!((it.leader("orders", 0), it.is_open(idle)), (1, false));
 }
