@@ -14,6 +14,8 @@ use super::{HOSTILE, Monitored, TOPIC, is_kafka, json};
 
 /// These nodes have no TLS listener, so `outlook` looks for the metrics with this prefix.
 pub(super) const TLS_PREFIX: &str = "corelane_tls_";
+/// It has a series only while a broker is unhealthy, so `demotion` looks for it.
+const UNHEALTHY: &str = "corelane_broker_unhealthy";
 
 #[test]
 fn the_rules_are_valid_and_pass_their_tests() {
@@ -50,7 +52,7 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         });
     }
     let alerts = read("prometheus/alerts.yml");
-    for metric in metrics_in(&alerts).filter(|it| !it.starts_with(TLS_PREFIX)) {
+    for metric in metrics_in(&alerts).filter(|it| !it.starts_with(TLS_PREFIX) && *it != UNHEALTHY) {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
 
@@ -84,6 +86,7 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         ("sum(corelane_transactions_open)".into(), 1),
         ("count(corelane_transaction_oldest_open_seconds > 0)".into(), 1),
         ("sum(kafka_controller_kafkacontroller_activecontrollercount)".into(), 1),
+        (format!("absent({UNHEALTHY})"), 1),
         ("absent(ALERTS{alertname=~'.*(NodeDown|UnderReplicated.*)'})".into(), 1),
     ] {
         prometheus.awaits(&query, expected);
