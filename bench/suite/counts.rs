@@ -39,7 +39,15 @@ pub(super) const COUNTED: Setup = Setup {
 };
 const WIDE: Setup = Setup {
     name: "corelane-counted-wide",
-    settings: &[SETTINGS[0], SETTINGS[1], SETTINGS[3], SETTINGS[4], NO_CHECKPOINTS, LONG_POLL],
+    settings: &[
+        SETTINGS[0],
+        SETTINGS[1],
+        SETTINGS[3],
+        SETTINGS[4],
+        NO_CHECKPOINTS,
+        NO_HEALTH_CHECKS,
+        LONG_POLL,
+    ],
     simulates_caches: true,
     ..COUNTED
 };
@@ -61,6 +69,8 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 /// A checkpoint lists every partition, so it would add a cost that grows with the run's duration.
 const NO_CHECKPOINTS: (&str, &str) = ("replica.high.watermark.checkpoint.interval.ms", "600000");
+/// So would the health checks, which visit the partitions twice a second.
+const NO_HEALTH_CHECKS: (&str, &str) = ("corelane.demotion.mode", "off");
 /// A follower's Fetch that times out between two requests would visit every partition once more.
 const LONG_POLL: (&str, &str) = ("replica.fetch.wait.max.ms", "5000");
 /// The roles of the first nodes, which run under Callgrind.
