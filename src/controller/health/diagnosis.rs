@@ -148,7 +148,9 @@ impl<'a> Diagnoser<'a> {
         let is_reached_by_others = |leader| {
             let mut waits =
                 self.observations.get(&leader).into_iter().flat_map(|it| &it.of_followers);
-            waits.any(|(observer, wait)| *observer != broker && *wait < SUSPICIOUS_WAIT)
+            // A short wait may only have begun, so the controller must hear from the leader too.
+            self.evidence.fresh(self.now, leader).is_some()
+                && waits.any(|(observer, wait)| *observer != broker && *wait < SUSPICIOUS_WAIT)
         };
         let waits = report.leaders.iter().copied().filter(|it| is_reached_by_others(it.0));
         let tally = threshold.tally(&Vec::from_iter(waits), PEER_TIMEOUT);

@@ -56,13 +56,17 @@ impl World {
         self.image = after(&self.image, &stored_lists::records(resource, list));
     }
 
-    /// `fill` gets each broker and the time since this call. A zero interval omits the report.
+    /// `fill` gets each broker and the time since this call. A zero interval omits the report,
+    /// and the largest one omits the heartbeat.
     fn run(&mut self, seconds: u32, fill: impl Fn(i32, Duration, &mut HealthReport)) {
         for tick in 1..=2 * seconds {
             self.now = self.now + REPORT_INTERVAL;
             for it in self.image.brokers().values() {
                 let mut report = HealthReport { interval: REPORT_INTERVAL, ..Default::default() };
                 fill(it.id.0, REPORT_INTERVAL * tick, &mut report);
+                if report.interval == Duration::MAX {
+                    continue;
+                }
                 let (broker_id, broker_epoch) = (it.id.0, it.epoch);
                 let mut request =
                     BrokerHeartbeatRequest { broker_id, broker_epoch, ..Default::default() };
@@ -121,7 +125,7 @@ fn nobody_is_demoted_when_many_suffer_or_for_being_the_last_to_recover() {
     world.stall(6, &[1, 2]);
     assert_eq!(world.verdicts(), [(1, Cause::Shard, true), (2, Cause::Shard, true)]);
     world.stall(6, &[3]);
-    assert_eq!(world.verdicts()[2], (3, Cause::Shard, false));
+    assert_eq!(world.verdicts(), [(3, Cause::Shard, true)], "the recovered ones return early");
 }
 
 #[test]
@@ -221,5 +225,19 @@ fn a_maintenance_that_has_reordered_replicas_allows_the_election_that_ends_it() 
         world.image = after(&world.image, &proposal.records);
         world.stall(2, &[]);
         assert_eq!(world.state(0).0, leader);
+    }
+}
+
+#[test]
+fn a_follower_is_blamed_only_for_leaders_that_the_controller_hears_from() {
+    for have_vanished in [false, true] {
+        let mut world = World::new(9, 2, &[&[1, 3, 4], &[2, 3, 4]]);
+        world.stall(6, &[]);
+        world.run(4, |id, time, it| match id {
+            1 | 2 if have_vanished => it.interval = Duration::MAX,
+            3 | 4 => it.leaders = [1, 2].map(|it| (NodeId(it), time * u32::from(id == 3))).into(),
+            _ => {}
+        });
+        assert_eq!(world.verdicts().contains(&(3, Cause::Leaders, true)), !have_vanished);
     }
 }

@@ -40,7 +40,7 @@ fn cut(cluster: &mut Cluster, routes: &[(usize, usize, u16)], seconds: u64) {
 }
 
 fn pause(cluster: &mut Cluster, seconds: u64) {
-    cluster.runner.inject(Fault::Pause(0, Duration::from_secs(seconds))).unwrap();
+    cluster.runner.inject(Fault::Pause(0, Duration::from_secs(seconds))).expect("it pauses");
 }
 
 fn write_for(cluster: &mut Cluster, seconds: u64) {

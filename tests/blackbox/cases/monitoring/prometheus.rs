@@ -55,7 +55,6 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     for metric in metrics_in(&alerts).filter(|it| !it.starts_with(TLS_PREFIX) && *it != UNHEALTHY) {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
-
     assert_eq!(nodes.producer.read_all(TOPIC, 0).len(), 10 * batches);
     let of_topic = |name| format!("sum(kafka_server_brokertopicmetrics_{name}{{topic='{TOPIC}'}})");
     let of_group = |name| format!("{name}{{group={HOSTILE:?}, topic='{TOPIC}', partition='0'}}");
