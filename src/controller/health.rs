@@ -19,7 +19,7 @@ mod verdicts;
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, NodeId, millis};
+use base::{Duration, Instant, NodeId, SortedMap, millis};
 use metadata::{
     Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord,
 };
@@ -36,6 +36,8 @@ use crate::{Params, stored_lists};
 const JUDGEMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// How often all partitions are visited while a broker is demoted.
 const ENFORCEMENT_INTERVAL: Duration = Duration::from_millis(500);
+/// After a broker is unfenced, reports can describe the fault that has ended for this long.
+const UNFENCING_GRACE: Duration = Duration::from_millis(1_500);
 /// An outage is logged if the previous one ended this long ago.
 const OUTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -60,6 +62,8 @@ pub struct BrokerHealth {
     outage_at: Option<Instant>,
     /// When too many listeners were last unreachable at once.
     closed_at: Option<Instant>,
+    /// When each broker was last seen fenced, within [`UNFENCING_GRACE`].
+    fenced_at: SortedMap<NodeId, Instant>,
     judged_at: Instant,
     enforce_at: Instant,
 }
@@ -80,6 +84,7 @@ impl BrokerHealth {
             exited: Findings::new(),
             outage_at: None,
             closed_at: None,
+            fenced_at: SortedMap::new(),
             judged_at: now,
             enforce_at: now,
         }
@@ -197,7 +202,10 @@ impl BrokerHealth {
                 proven.entry(broker).or_insert_with(|| finding);
             }
         }
-        proven.retain(|id, _| !is_excused(id));
+        let fenced = image.brokers().values().filter(|it| it.fenced);
+        self.fenced_at.extend(fenced.map(|it| (it.id, now)));
+        self.fenced_at.retain(|_, at| now.since(*at) < UNFENCING_GRACE);
+        proven.retain(|id, _| !is_excused(id) && !self.fenced_at.contains_key(id));
         exited.retain(|id, _| image.broker(*id).is_some_and(|it| it.is_active()));
         proven.extend(exited);
         let is_responsive =
