@@ -3,9 +3,9 @@
 //! | File | Job |
 //! |---|---|
 //! | `evidence.rs` | the latest report of each broker |
-//! | `diagnosis.rs` | who is silent, stuck or unreachable |
-//! | `slowness.rs` | who has become slower than its peers |
-//! | `verdicts.rs` | who is demoted, and when it returns |
+//! | `diagnosis.rs` | which brokers are silent, stuck or unreachable |
+//! | `slowness.rs` | which brokers have become slower than their peers |
+//! | `verdicts.rs` | which brokers are demoted, and until when |
 //! | `enforcement.rs` | the changes of leaders and ISRs |
 
 mod diagnosis;
@@ -58,7 +58,7 @@ pub struct BrokerHealth {
     verdicts: Verdicts,
     /// For the next judgement.
     exited: Findings,
-    /// When too many brokers were last in trouble at once. Only later waits count.
+    /// When too many brokers were last suspect at once. Only later waits count.
     outage_at: Option<Instant>,
     /// When too many listeners were last unreachable at once.
     closed_at: Option<Instant>,
@@ -90,7 +90,7 @@ impl BrokerHealth {
         }
     }
 
-    /// Takes a broker's report, and tells it whether more are wanted.
+    /// Records a broker's report. The response indicates whether it should keep reporting.
     pub fn on_heartbeat(
         &mut self,
         now: Instant,

@@ -12,7 +12,7 @@ pub const DEMOTIONS_MAX: usize = 90;
 pub const DEMOTED_DIRECTORIES_MAX: usize = 2;
 const EVIDENCE_BYTES_MAX: usize = 200;
 
-/// What is wrong with a broker.
+/// The reason why a broker is unhealthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// Neither the controller nor its peers hear from it.
@@ -56,7 +56,7 @@ pub struct Demotion {
     pub epoch: i64,
     /// False if the controller only reports it.
     pub is_enforced: bool,
-    /// What is wrong.
+    /// The kind of fault.
     pub cause: Cause,
     /// The affected log directories. Without any, it is the whole broker.
     pub directories: Vec<Uuid>,
@@ -78,7 +78,7 @@ impl Cause {
         (Self::Slow, "slow"),
     ];
 
-    /// Whether such a broker still acknowledges records, so that it can stand in for another.
+    /// Whether such a broker still acknowledges records, so that it can replace another in an ISR.
     pub fn replicates(self) -> bool {
         matches!(self, Self::Followers | Self::Listener | Self::Slow)
     }

@@ -9,7 +9,7 @@ pub struct HealthCheck {
     /// Whether the shard may act on its measurements.
     pub may_act: bool,
     /// Set while the node cannot learn of elections: the brokers that it does not hear from.
-    pub cut_off: Option<Vec<NodeId>>,
+    pub isolated_from: Option<Vec<NodeId>>,
     /// Whether the shard closes the connections of its clients, so that they ask other brokers.
     pub disconnects_clients: bool,
 }

@@ -66,7 +66,7 @@ struct Arguments {
     /// Run clusters in which one broker is sick, with a bound on each write's wait.
     #[arg(long, group = "workload")]
     degraded: bool,
-    /// Run the same clusters under loads and distances that must get nobody demoted.
+    /// Run the same clusters under loads and distances that must not cause a demotion.
     #[arg(long, group = "workload")]
     healthy: bool,
     /// With --damage, run only the seeds with these kinds [default: all].

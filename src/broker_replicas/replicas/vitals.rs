@@ -31,7 +31,7 @@ impl Vitals {
     ) {
         let (now, count) = (cx.now.mono, cx.setup.log_directories.len());
         health.stalls.resize(count, Duration::ZERO);
-        let slots = match check.cut_off {
+        let slots = match check.isolated_from {
             Some(_) => 0..partitions.slots(),
             None => self.next_slot..self.next_slot + REPLICAS_PER_CHECK,
         };
@@ -41,7 +41,7 @@ impl Vitals {
             let stall = &mut health.stalls[usize::from(log.directory())];
             let wait = disk_wait(now, logs, token, partition);
             *stall = wait.max(*stall);
-            time_followers(cx, (log, wait), partition, check.cut_off.as_deref(), health);
+            time_followers(cx, (log, wait), partition, check.isolated_from.as_deref(), health);
         }
         // A disk that completes other work is busy, and not stuck.
         self.disks.resize(count, (0, Instant::ZERO));

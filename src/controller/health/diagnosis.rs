@@ -21,7 +21,7 @@ const SUSPICIOUS_WAIT: Duration = Duration::from_secs(1);
 /// How strong the evidence must be.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Threshold {
-    /// Enough to see that many brokers suffer alike, or that one has not recovered.
+    /// Enough to see that many brokers are affected, or that one has not recovered.
     Suspicion,
     /// Enough to demote. No wait counts for more than `since_outage`.
     Proof { since_outage: Duration },
@@ -30,7 +30,7 @@ pub(super) enum Threshold {
 /// Each observer, and for how long it has waited.
 type Waits = Vec<(NodeId, Duration)>;
 
-/// What the others say about one broker.
+/// The other brokers' observations of one broker.
 #[derive(Debug, Default)]
 struct Observations<'a> {
     of_followers: Waits,

@@ -25,7 +25,7 @@ struct Planner<'a> {
     loads: SortedMap<NodeId, (usize, usize)>,
 }
 
-/// One batch of changes. Responds whether more may remain.
+/// One batch of changes. Returns whether more may remain.
 pub(super) fn partition_changes(
     params: &Params,
     image: &Image,

@@ -17,7 +17,7 @@ pub(super) struct Finding {
     pub(super) evidence: String,
 }
 
-/// What the observers say about one subject. It is displayed as the observers that complain.
+/// The observations of one subject. It is displayed as the observers that complain.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) complaints: Vec<NodeId>,

@@ -30,7 +30,7 @@ struct Marks {
     slot: u64,
 }
 
-/// What one leader has seen of one directory of a follower.
+/// One leader's measurements of one directory of a follower.
 #[derive(Debug, Default)]
 struct Link {
     usual: Duration,

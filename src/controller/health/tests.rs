@@ -116,7 +116,7 @@ fn a_demoted_replica_leaves_only_an_isr_that_stays_writable_and_redundant() {
 }
 
 #[test]
-fn nobody_is_demoted_when_many_suffer_or_for_being_the_last_to_recover() {
+fn no_broker_is_demoted_in_a_common_outage_or_for_being_the_last_to_recover() {
     let mut world = World::new(6, 2, &[]);
     world.run(22, |id, time, it| {
         it.shard_stall = time * u32::from(id == 1 || id <= 3 && time.as_secs() < 20);

@@ -1,7 +1,7 @@
-//! Collects the broker's health reports, and notices when it is cut off (decision 0088).
+//! Collects the broker's health reports, and detects when it is isolated (decision 0088).
 //!
 //! This shard writes to no log directory but that of the metadata log, and never waits for a data
-//! shard's reply. A report therefore gets out while either is stuck.
+//! shard's reply. A report is therefore sent even while either is stuck.
 
 mod probes;
 
@@ -22,7 +22,7 @@ const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// Clients that reach no other broker can still read between two disconnects.
 const DISCONNECT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the other components know.
+/// The inputs from the other components.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Situation<'a> {
     pub(crate) image: &'a Image,
@@ -159,13 +159,14 @@ impl HealthMonitor {
         let is_isolated = self.observed(now, Some(contact)) >= self.controller_timeout
             && now.since(self.followed_at) >= PEER_TIMEOUT;
         let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
-        let is_cut_off = may_act && (is_isolated || is_stalled);
-        let disconnects_clients = is_cut_off && self.disconnect_at.is_some_and(|at| at <= now);
+        let misses_elections = may_act && (is_isolated || is_stalled);
+        let disconnects_clients =
+            misses_elections && self.disconnect_at.is_some_and(|at| at <= now);
         if disconnects_clients {
             self.disconnect_at = Some(now + DISCONNECT_INTERVAL);
         }
-        let cut_off = is_cut_off.then(|| self.silent_peers.clone());
-        HealthCheck { may_act, cut_off, disconnects_clients }
+        let isolated_from = misses_elections.then(|| self.silent_peers.clone());
+        HealthCheck { may_act, isolated_from, disconnects_clients }
     }
 
     fn report(&mut self, now: Instant, situation: Situation<'_>) -> HealthReport {

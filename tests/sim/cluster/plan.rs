@@ -63,7 +63,7 @@ pub enum Focus {
     /// One broker is sick but has not exited, or all restart in turn, also with its own seeds.
     #[value(skip)]
     Degraded,
-    /// The same clusters without a sick broker, so that nobody may be demoted.
+    /// The same clusters without a sick broker, so that any demotion is a failure.
     #[value(skip)]
     Healthy,
 }

@@ -1,4 +1,4 @@
-//! Sick brokers are routed around, and healthy ones are left alone (decision 0088).
+//! Sick brokers are routed around, and healthy ones are not demoted (decision 0088).
 
 use base::{Duration, NodeId};
 use metadata::Cause;
@@ -32,7 +32,7 @@ fn cluster(configs: Configs<'_>) -> Cluster {
     cluster
 }
 
-fn cut(cluster: &mut Cluster, routes: &[(usize, usize, u16)], seconds: u64) {
+fn block_routes(cluster: &mut Cluster, routes: &[(usize, usize, u16)], seconds: u64) {
     for &(client, server, port) in routes {
         let route = Route { client, server, port, direction: Direction::Requests };
         cluster.world().delay_route(route, Duration::from_secs(seconds));
@@ -59,7 +59,7 @@ fn no_kind_of_sickness_holds_a_write_beyond_its_bound() {
 }
 
 #[test]
-fn load_and_distance_get_nobody_demoted() {
+fn load_and_distance_cause_no_demotion() {
     run_seeds(Focus::Healthy, "healthy", 4);
 }
 
@@ -102,7 +102,7 @@ fn an_explicit_session_timeout_keeps_a_silent_leader() {
 #[test]
 fn an_explicit_lag_time_keeps_a_follower_and_one_that_cannot_follow_leads_until_then() {
     let mut it = cluster(&[("replica.lag.time.max.ms", "20000")]);
-    cut(&mut it, &[(0, 1, PORT), (0, 2, PORT)], 60);
+    block_routes(&mut it, &[(0, 1, PORT), (0, 2, PORT)], 60);
     it.run_ms(19_000);
     assert_eq!(it.image().demotion(NodeId(1)).map(|it| it.cause), Some(Cause::Leaders));
     assert_eq!((it.leader("orders", 0), it.partition("orders", 1).isr.len()), (0, 3));
@@ -113,7 +113,7 @@ fn an_explicit_lag_time_keeps_a_follower_and_one_that_cannot_follow_leads_until_
 #[test]
 fn one_broken_link_has_one_observer_against_each_end() {
     let mut it = cluster(&[]);
-    cut(&mut it, &[(0, 1, PORT), (1, 0, PORT)], 25);
+    block_routes(&mut it, &[(0, 1, PORT), (1, 0, PORT)], 25);
     assert_eq!(it.time_until(25_000, 100, |it| it.image().demotions().count() > 0), None);
 }
 
@@ -146,16 +146,16 @@ fn a_demoted_broker_rejoins_the_isrs_that_need_it_and_a_restart_ends_its_demotio
 }
 
 #[test]
-fn an_isolated_leader_stops_acknowledging_but_one_with_followers_goes_on() {
+fn an_isolated_leader_stops_acknowledging_but_one_with_followers_continues() {
     let mut it = cluster(&[]);
-    cut(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
+    block_routes(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
     for _ in 0..20 {
         it.run_ms(1_000);
         assert_eq!(write_to_first(&mut it), Some(ErrorCode::NONE));
     }
     let idle = it.connect(0);
     it.send(idle, 3, &protocol::ApiVersionsRequest::default());
-    cut(&mut it, &[(0, 1, PORT), (0, 2, PORT), (1, 0, PORT), (2, 0, PORT)], 10);
+    block_routes(&mut it, &[(0, 1, PORT), (0, 2, PORT), (1, 0, PORT), (2, 0, PORT)], 10);
     it.run_ms(5_000);
     assert_eq!(write_to_first(&mut it), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     assert!(!it.is_open(idle));
@@ -231,7 +231,7 @@ fn without_a_controller_one_lost_follower_sends_no_client_away_while_another_fet
     let mut it = cluster(&[]);
     it.create_topic("kept", &[0, 1], &[]);
     it.create_topic("lost", &[0, 2], &[]);
-    cut(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
+    block_routes(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
     it.kill(2);
     for _ in 0..40 {
         it.write("kept", RECORD);

@@ -1,4 +1,4 @@
-//! What a cluster must bear without a demotion: uneven distances, overload, a hot partition,
+//! Conditions that must not cause a demotion: uneven distances, overload, a hot partition,
 //! reassignments, brief pauses, and faults of all brokers at once.
 
 use base::Duration;

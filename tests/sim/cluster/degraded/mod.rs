@@ -1,5 +1,5 @@
 //! The workloads of demotion (decision 0088). With a sick broker, each write's wait has a bound and
-//! nobody else is demoted. Without one, nobody is demoted at all.
+//! no other broker is demoted. Without one, no broker is demoted at all.
 
 mod healthy;
 mod sickness;
@@ -15,7 +15,7 @@ use crate::planted_faults::PlantedFault;
 use crate::runner::{Options, Report};
 use crate::violation::Violation;
 
-/// The time in which the controller learns what is usual.
+/// The time in which the controller measures the baseline latency and traffic.
 const WARM_UP: Duration = Duration::from_secs(5);
 
 pub(super) fn run(options: Options) -> Report {
