@@ -53,7 +53,7 @@ pub enum ReserveStep {
 #[derive(Clone, Copy, Debug)]
 pub enum ReplicaStep {
     Log(Token, LogStep),
-    /// Of the shard's journal in the log directory with this index.
+    /// Of the journal in the log directory with this index.
     Journal(u16, JournalStep),
     Move {
         source: Token,

@@ -37,7 +37,10 @@ impl Background {
     /// Replies to their own appends wake them where those are dispatched.
     pub(crate) fn on_message(&mut self, message: &Message) {
         match message {
-            Message::Request { body: Request::Fetch(_) | Request::PartitionUpdates(_), .. }
+            Message::Request {
+                body: Request::Fetch(_) | Request::PartitionUpdates(_) | Request::Journal(_),
+                ..
+            }
             | Message::Reply {
                 body: Reply::Append(_) | Reply::Fetch(_) | Reply::Progress(_),
                 ..

@@ -15,4 +15,4 @@ mod writer;
 pub use format::{JournalEntry, MarkerId, is_journal_name, journal_entries, parse_marker_name};
 pub(crate) use link::{JournalLink, LinkProgress};
 pub(crate) use replay::{Replay, ReplayStep};
-pub use writer::{Journal, JournalStep};
+pub use writer::{Journal, JournalBlock, JournalStep};

@@ -64,7 +64,7 @@ pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };
 pub use journal::{
-    Journal, JournalEntry, JournalStep, MarkerId, is_journal_name, journal_entries,
+    Journal, JournalBlock, JournalEntry, JournalStep, MarkerId, is_journal_name, journal_entries,
     parse_marker_name,
 };
 pub use lifecycle::LogState;

@@ -6,7 +6,7 @@ use base::Offset;
 use io_api::{FileEffect, IoResult};
 
 use crate::appender::Appender;
-use crate::journal::{Journal, JournalLink, LinkProgress, MarkerId};
+use crate::journal::{JournalBlock, JournalLink, LinkProgress, MarkerId};
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step};
 use crate::write_back::WriteBack;
@@ -25,6 +25,7 @@ pub enum SyncNeed {
 pub struct PendingEntry {
     marker: MarkerId,
     end: Offset,
+    start_position: u32,
     end_position: u32,
     is_oldest: bool,
 }
@@ -198,7 +199,9 @@ impl Syncer {
 
     pub(crate) fn need(&self, segments: &Segments) -> Option<SyncNeed> {
         let covered = self.in_flight.as_ref().map_or(self.active_synced, |sync| sync.end);
-        if self.group_requested.min(segments.written_end()) <= covered.max(self.active_synced) {
+        if self.group_requested.min(segments.written_end()) <= covered.max(self.active_synced)
+            || self.link.as_ref().is_some_and(|link| link.awaits_all(segments))
+        {
             None
         } else if self.rolled_back_to.is_none()
             && self.link.as_ref().is_some_and(|link| link.entry(segments).is_some())
@@ -228,7 +231,7 @@ impl Syncer {
     pub(crate) fn add_entry(
         &mut self,
         segments: &Segments,
-        journal: &mut Journal,
+        block: &mut JournalBlock,
     ) -> Option<PendingEntry> {
         debug_assert!(
             self.rolled_back_to.is_none(),
@@ -236,17 +239,25 @@ impl Syncer {
         );
         let is_syncing = self.is_syncing_marked();
         let link = self.link.as_mut()?;
-        journal.push(link.entry(segments)?).then(|| PendingEntry {
+        let entry = link.entry(segments)?;
+        let (start_position, end_position) = (entry.position, segments.written_to().1);
+        block.push(entry).then(|| PendingEntry {
             marker: link.id(),
             end: segments.written_end(),
-            end_position: segments.written_to().1,
-            is_oldest: link.on_entry_added(journal.head(), is_syncing),
+            start_position,
+            end_position,
+            is_oldest: link.on_entry_added(end_position, block.position(), is_syncing),
         })
     }
 
-    /// Returns whether the entry still applies.
+    pub(crate) fn stop_awaiting_journal(&mut self) {
+        self.link.iter_mut().for_each(|link| link.stop_awaiting());
+    }
+
+    /// Returns whether the entry still applies, and all bytes before it are durable.
     pub(crate) fn on_journaled(&mut self, segments: &Segments, entry: PendingEntry) -> bool {
-        let Some(link) = self.link.as_mut().filter(|link| link.id() == entry.marker) else {
+        let link = self.link.as_mut().filter(|link| link.id() == entry.marker);
+        let Some(link) = link.filter(|link| entry.start_position <= link.durable_to()) else {
             return false;
         };
         link.on_durable(entry.end_position);

@@ -163,6 +163,9 @@ pub enum Request {
     /// To the primary shard: a write to the log directory with this index did not fit. A
     /// notification.
     NoSpace(u16),
+    /// The journal of the log directory with this index has ended a round with entries of the
+    /// receiver, or needs the space of its oldest ones. A notification.
+    Journal(u16),
     /// To the primary shard: the controller does not let replicas in the full log directory with
     /// this index resign. A notification.
     ResignationUnsupported(u16),

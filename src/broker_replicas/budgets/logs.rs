@@ -3,11 +3,14 @@
 //! A shard has a small part of each disk's budgets for itself, and borrows the rest. So it always
 //! makes progress, and the end of its own work is the time to ask for more.
 
+use std::sync::{Arc, OnceLock};
+
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
 use io_api::Space;
 
 use super::Resources;
 use super::disk_load::DiskLoad;
+use crate::logs::Rounds;
 
 /// The limit on tails, batch positions and index blocks.
 const CACHE_BYTES_MAX: usize = 256 << 20;
@@ -41,6 +44,8 @@ pub(crate) struct LogBudgets {
 pub(crate) struct DiskBudgets {
     pub(crate) load: Locked<DiskLoad>,
     pub(crate) dirty_bytes: SharedMemory,
+    /// The first shard creates it.
+    pub(crate) rounds: OnceLock<Arc<Locked<Rounds>>>,
     /// These are [`Slots`].
     pub(crate) creations: SharedMemory,
     pub(crate) recoveries: SharedMemory,
@@ -66,6 +71,7 @@ impl LogBudgets {
         let disk = |_| DiskBudgets {
             load: Locked::default(),
             dirty_bytes: SharedMemory::new((cap - shards * own_dirty_bytes) as usize),
+            rounds: OnceLock::new(),
             creations: SharedMemory::new(30),
             recoveries: SharedMemory::new(63),
             timestamp_loads: SharedMemory::new(14),

@@ -513,7 +513,7 @@ impl LogSet {
         self.unsynced.pop_front()
     }
 
-    /// Prepares a log for a move to another shard or log directory, which has another journal.
+    /// Prepares a log for a move to another shard or log directory, where no entry is tracked.
     pub(crate) fn leave_journal(&mut self, cx: &mut Context<'_>, token: Token) {
         self.run(cx, token, |log, now, effects, _| log.avoid_journal(now, effects));
     }

@@ -304,6 +304,7 @@ impl LogManager {
     /// Closes every log, once moves are stopped. [`ReplicaEvent::AllClosed`] also waits until
     /// deleted logs are renamed: the next start would take them for strays.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        self.group_commit.close();
         let mut open = Vec::new();
         let (creating, cancelled) = self.logs.stop_creations();
         self.closing = creating.into_iter().collect();
@@ -534,6 +535,10 @@ impl LogManager {
                 self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
             }
         }
+    }
+
+    pub(crate) fn on_journal_notice(&mut self, cx: &mut Context<'_>, directory: u16) {
+        self.group_commit.on_notified(cx, &mut self.logs, directory);
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {

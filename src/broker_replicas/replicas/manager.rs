@@ -132,6 +132,10 @@ impl ReplicaManager {
                 let reports = log_reports::collect(self.logs(), &self.partitions, wanted);
                 cx.reply(from, Reply::LogReports(reports));
             }
+            Request::Journal(directory) => {
+                self.storage.on_journal_notice(cx, directory);
+                self.apply_log_updates(cx);
+            }
             Request::RemoteRead => {}
             other => base::unexpected(&other),
         }

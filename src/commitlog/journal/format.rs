@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::{Offset, ShardId};
+use base::Offset;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::names;
@@ -10,7 +10,6 @@ use crate::names;
 /// A journal is written in whole pages, so a write needs no read and cannot tear an earlier one.
 /// Each page has a header, so the content of a record is never taken for one.
 pub(super) const PAGE_BYTES: usize = 4096;
-const BLOCK_BYTES_MAX: usize = 1 << 20;
 
 const MAGIC: u32 = u32::from_be_bytes(*b"CLJ2");
 const PAGE_HEADER_BYTES: usize = 12;
@@ -33,9 +32,9 @@ pub struct JournalEntry<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Whether a file of a log directory is a journal.
+/// Whether a file of a log directory is a journal. Release 0.3.0 has one for each shard.
 pub fn is_journal_name(name: &str) -> bool {
-    name.strip_prefix(JOURNAL_PREFIX).is_some_and(|shard| shard.parse::<u16>().is_ok())
+    name.strip_prefix(JOURNAL_PREFIX).is_some_and(|number| number.parse::<u16>().is_ok())
 }
 
 /// The base offset of a marker's segment, and its id.
@@ -51,8 +50,8 @@ pub fn journal_entries(content: &[u8]) -> impl Iterator<Item = JournalEntry<'_>>
     bodies.flat_map(|mut body| std::iter::from_fn(move || next_entry(&mut body)))
 }
 
-pub(super) fn journal_path(log_directory: &Path, shard: ShardId) -> PathBuf {
-    log_directory.join(format!("{JOURNAL_PREFIX}{}", shard.0))
+pub(super) fn journal_path(log_directory: &Path) -> PathBuf {
+    log_directory.join(format!("{JOURNAL_PREFIX}0"))
 }
 
 /// The suffix makes every broker remove the file when it opens the log.
@@ -64,6 +63,9 @@ pub(super) fn marker_path(directory: &Path, segment: Offset, id: MarkerId) -> Pa
 /// The pages of one write.
 #[derive(Debug, Default)]
 pub(super) struct Block {
+    /// The finished pages of merged blocks, and their size.
+    merged: Vec<Bytes>,
+    merged_bytes: usize,
     bytes: Vec<u8>,
     /// Where the unfinished page starts.
     page_start: usize,
@@ -74,12 +76,40 @@ impl Block {
         self.bytes.is_empty()
     }
 
+    /// The size of its pages.
+    pub(super) fn len(&self) -> usize {
+        self.merged_bytes + self.bytes.len().next_multiple_of(PAGE_BYTES)
+    }
+
+    /// Adds the entries of a block that has merged no other. Only its last page is copied, so that
+    /// the two blocks are padded once. Entries that are split anew can take one more page.
+    pub(super) fn merge(&mut self, other: Self) {
+        let mut pages = Bytes::from(other.bytes);
+        let last = pages.split_off(other.page_start);
+        self.keep(pages);
+        let mut body = last.get(PAGE_HEADER_BYTES..).unwrap_or_default();
+        while let Some(entry) = next_entry(&mut body) {
+            self.push(entry, usize::MAX);
+        }
+        // A growing buffer would be copied again and again.
+        if self.page_start > 0 {
+            let unfinished = self.bytes.split_off(std::mem::take(&mut self.page_start));
+            let pages = std::mem::replace(&mut self.bytes, unfinished);
+            self.keep(pages.into());
+        }
+    }
+
+    fn keep(&mut self, pages: Bytes) {
+        self.merged_bytes += pages.len();
+        self.merged.extend((!pages.is_empty()).then_some(pages));
+    }
+
     /// Adds the entry, unless the block would then exceed `bytes_max`.
     pub(super) fn push(&mut self, mut entry: JournalEntry<'_>, bytes_max: usize) -> bool {
         let overflow = entry.bytes.len().saturating_sub(self.page_room());
         let pages = 1 + overflow.div_ceil(PAGE_BYTES - PAGE_HEADER_BYTES - ENTRY_HEADER_BYTES);
         let end = self.page_start + pages * PAGE_BYTES;
-        if end > bytes_max.min(BLOCK_BYTES_MAX) {
+        if self.merged_bytes + end > bytes_max {
             return false;
         }
         self.bytes.reserve(end - self.bytes.len());
@@ -99,9 +129,10 @@ impl Block {
     }
 
     /// The block must not be empty.
-    pub(super) fn finish(mut self) -> Bytes {
+    pub(super) fn finish(mut self) -> Vec<Bytes> {
         self.finish_page();
-        self.bytes.into()
+        self.merged.push(self.bytes.into());
+        self.merged
     }
 
     /// The bytes of a segment that another entry in the unfinished page can hold.
@@ -156,16 +187,37 @@ mod tests {
                     end += bytes.len();
                 }
             }
-            let content = block.finish();
+            let content = block.finish().concat();
             assert_eq!(content.len(), 8 * PAGE_BYTES);
             let read = journal_entries(&content).fold(0, |at, found| {
                 assert_eq!(found, entry(at, &segment[at..at + found.bytes.len()]));
                 at + found.bytes.len()
             });
             assert_eq!(read, end);
-            let (mut damaged, within) = (content.to_vec(), [12, 4_080][random.below(2) as usize]);
+            let (mut damaged, within) = (content.clone(), [12, 4_080][random.below(2) as usize]);
             damaged[random.below(within) as usize] ^= 1 << random.below(8);
             assert!(journal_entries(&damaged).eq(journal_entries(&content[PAGE_BYTES..])));
+        }
+    }
+
+    #[test]
+    fn merged_blocks_have_every_byte_and_are_padded_once() {
+        let (mut random, mut segment) = (Random::new(1), vec![0; 63 * 9_000]);
+        random.fill(&mut segment);
+        for length_max in [30, 4_100, 9_000] {
+            let (mut round, mut end) = (Block::default(), 0);
+            for _ in 0..63 {
+                let bytes = &segment[end..=end + random.below(length_max) as usize];
+                let mut block = Block::default();
+                assert!(block.push(entry(end, bytes), usize::MAX));
+                round.merge(block);
+                end += bytes.len();
+            }
+            let (length, content) = (round.len(), round.finish().concat());
+            assert!(length == content.len() && length <= end + end / 50 + PAGE_BYTES);
+            let mut found = Vec::from_iter(journal_entries(&content));
+            found.sort_by_key(|it| it.position);
+            assert!(found.iter().flat_map(|it| it.bytes).eq(&segment[..end]));
         }
     }
 
@@ -173,11 +225,11 @@ mod tests {
     fn a_record_cannot_imitate_a_page() {
         let mut forged = Block::default();
         assert!(forged.push(JournalEntry { marker: MarkerId(1), ..entry(0, b"x") }, usize::MAX));
-        let record = [&[0; PAGE_BYTES][..], &forged.finish()].concat();
+        let record = [&[0; PAGE_BYTES][..], &forged.finish()[0]].concat();
         for shift in 0..100 {
             let mut block = Block::default();
             assert!(block.push(entry(0, &record[shift..]), usize::MAX));
-            assert!(journal_entries(&block.finish()[PAGE_BYTES..]).all(|it| it.marker.0 == 7));
+            assert!(journal_entries(&block.finish()[0][PAGE_BYTES..]).all(|it| it.marker.0 == 7));
         }
     }
 

@@ -19,7 +19,9 @@ pub(crate) struct JournalLink {
     stage: Stage,
     /// The position below which the segment is durable, by itself or through the journal.
     durable_to: u32,
-    /// The bytes of the latest writes that are not durable, from the position `copy_from`.
+    /// The end of the entries whose rounds the log waits for, if it is above `durable_to`.
+    awaited_to: u32,
+    /// The bytes of the latest writes that need an entry, from the position `copy_from`.
     copy: Vec<u8>,
     copy_from: u32,
     /// The journal position of the oldest entry whose bytes are not synced in the segment.
@@ -66,6 +68,7 @@ impl JournalLink {
             segment: segments.active().base,
             stage: Stage::Creating,
             durable_to: 0,
+            awaited_to: 0,
             copy: Vec::new(),
             copy_from: 0,
             oldest_entry: None,
@@ -182,24 +185,53 @@ impl JournalLink {
         self.copy = Vec::new();
     }
 
-    /// The entry that would make every written byte of the active segment durable.
+    /// The entry that would make every written byte of the active segment durable, together with
+    /// the awaited ones.
     pub(crate) fn entry(&self, segments: &Segments) -> Option<JournalEntry<'_>> {
-        let (segment, written_to) = segments.written_to();
-        let is_usable = self.stage == Stage::Ready
-            && [segment, segments.active().base] == [self.segment; 2]
-            && self.copy_from == self.durable_to
-            && self.durable_to < written_to;
-        let length = is_usable.then(|| (written_to - self.durable_to) as usize)?;
-        let bytes = self.copy.get(..length)?;
-        Some(JournalEntry { marker: self.id, position: self.durable_to, bytes })
+        let (position, end) = (self.durable_to.max(self.awaited_to), self.written_to(segments)?);
+        let is_usable = self.copy_from == position
+            && position < end
+            && Self::is_small(segments, (end - self.durable_to).into());
+        let bytes = self.copy.get(..is_usable.then(|| (end - position) as usize)?)?;
+        Some(JournalEntry { marker: self.id, position, bytes })
+    }
+
+    /// Whether the awaited entries reach the end of the written bytes.
+    pub(crate) fn awaits_all(&self, segments: &Segments) -> bool {
+        self.awaited_to > self.durable_to && self.written_to(segments) == Some(self.awaited_to)
+    }
+
+    pub(crate) fn stop_awaiting(&mut self) {
+        self.awaited_to = 0;
+    }
+
+    pub(crate) fn durable_to(&self) -> u32 {
+        self.durable_to
+    }
+
+    /// `None` if the segment takes no entries.
+    fn written_to(&self, segments: &Segments) -> Option<u32> {
+        let (segment, position) = segments.written_to();
+        (self.stage == Stage::Ready && [segment, segments.active().base] == [self.segment; 2])
+            .then_some(position)
     }
 
     /// Returns whether the entry is, or will become, the [`Self::oldest_entry`].
-    pub(crate) fn on_entry_added(&mut self, journal_position: u64, is_syncing: bool) -> bool {
+    pub(crate) fn on_entry_added(
+        &mut self,
+        end: u32,
+        journal_position: u64,
+        is_syncing: bool,
+    ) -> bool {
         debug_assert!(self.stage == Stage::Ready, "a journal entry refers to a durable marker");
-        let oldest = *self.oldest_entry.get_or_insert(journal_position);
-        let next = is_syncing.then(|| *self.next_oldest_entry.get_or_insert(journal_position));
-        oldest == journal_position || next == Some(journal_position)
+        self.awaited_to = end;
+        self.drop_copy_before(end);
+        let before = (self.oldest_entry, self.next_oldest_entry);
+        self.oldest_entry.get_or_insert(journal_position);
+        if is_syncing {
+            self.next_oldest_entry.get_or_insert(journal_position);
+        }
+        before != (self.oldest_entry, self.next_oldest_entry)
     }
 
     pub(crate) fn oldest_entry(&self) -> Option<u64> {
@@ -213,9 +245,13 @@ impl JournalLink {
 
     pub(crate) fn on_durable(&mut self, position: u32) {
         self.durable_to = self.durable_to.max(position);
-        if let Some(durable @ 1..) = self.durable_to.checked_sub(self.copy_from) {
-            self.copy = self.copy.get(durable as usize..).unwrap_or_default().to_vec();
-            self.copy_from = self.durable_to;
+        self.drop_copy_before(self.durable_to);
+    }
+
+    fn drop_copy_before(&mut self, position: u32) {
+        if let Some(dropped @ 1..) = position.checked_sub(self.copy_from) {
+            self.copy = self.copy.get(dropped as usize..).unwrap_or_default().to_vec();
+            self.copy_from = position;
         }
     }
 }

@@ -5,7 +5,7 @@ use base::{Now, Offset};
 use io_api::IoResult;
 
 use super::{Handled, Log};
-use crate::journal::{Journal, JournalLink, LinkProgress, MarkerId};
+use crate::journal::{JournalBlock, JournalLink, LinkProgress, MarkerId};
 use crate::lifecycle::LogState;
 use crate::step::{LogEffects, LogEvent};
 use crate::syncer::{PendingEntry, SyncNeed};
@@ -54,13 +54,13 @@ impl Log {
         }
     }
 
-    /// Serves [`SyncNeed::Entry`], if the journal has room. [`Log::on_journaled`] follows once the
-    /// entry is durable.
-    pub fn add_to_journal(&mut self, journal: &mut Journal) -> Option<PendingEntry> {
-        self.syncer.add_entry(&self.segments, journal)
+    /// Serves [`SyncNeed::Entry`], if the block has room. [`Log::on_journaled`] follows once the
+    /// entry is durable. Later writes can get entries meanwhile.
+    pub fn add_to_journal(&mut self, block: &mut JournalBlock) -> Option<PendingEntry> {
+        self.syncer.add_entry(&self.segments, block)
     }
 
-    /// Takes a durable entry. It is ignored if its marker has been removed meanwhile.
+    /// Takes a durable entry. It is ignored if its marker has been removed, or an earlier one lost.
     pub fn on_journaled(
         &mut self,
         entry: PendingEntry,
@@ -69,7 +69,14 @@ impl Log {
     ) {
         if self.state() == LogState::Open && self.syncer.on_journaled(&self.segments, entry) {
             self.advance_flushed_end(out, events);
+        } else {
+            self.stop_awaiting_journal();
         }
+    }
+
+    /// An entry is lost or late, so its records have a [`Log::sync_need`] again.
+    pub fn stop_awaiting_journal(&mut self) {
+        self.syncer.stop_awaiting_journal();
     }
 
     /// The journal position of the oldest entry that must not be overwritten yet. A log that has

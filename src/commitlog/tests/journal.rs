@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use base::{Offset, ShardId};
+use base::Offset;
 use io_api::{IoErrorKind, Tuning};
 
 use super::harness::{Bench, Disk};
 use crate::{Checkpoints, Directory, DirectoryEvent, Journal, LogConfig, MarkerId, SyncNeed};
 
 const SEGMENT: &str = "00000000000000000000.log";
-const JOURNAL: &str = "data/.journal.5";
+const JOURNAL: &str = "data/.journal.0";
 
 /// A log whose first batch is synced in its segment, and whose other two are in the journal.
 fn journaled() -> (Bench, Journal) {
     let mut bench = Bench::create(LogConfig { segment_bytes: 100_000, ..LogConfig::default() });
-    let mut journal = Journal::new(Path::new("data"), ShardId(5), 1 << 20);
+    let mut journal = Journal::new(Path::new("data"), 1 << 20);
     assert_eq!(write(&mut bench, 10), Some(SyncNeed::Segment));
     bench.log.sync_segment(&mut bench.out);
     bench.log.join_journal(MarkerId(9), &mut bench.out);
@@ -34,7 +34,9 @@ fn write(bench: &mut Bench, bytes: usize) -> Option<SyncNeed> {
 }
 
 fn commit(bench: &mut Bench, journal: &mut Journal) {
-    let entry = bench.log.add_to_journal(journal).unwrap();
+    let mut block = journal.new_block();
+    let entry = bench.log.add_to_journal(&mut block).unwrap();
+    assert!(journal.add(block));
     let mut next = journal.write();
     while let Some((step, outcome)) = next.and_then(|effect| bench.disk.perform(effect)) {
         next = journal.on_done(step, outcome.done()).unwrap();
@@ -81,6 +83,30 @@ fn a_replay_restores_a_short_torn_or_missing_segment() {
         let (disk, events) = replay(disk);
         assert_eq!(disk.files[&path][from..], whole[from..]);
         assert!(events.is_empty() && !disk.files.contains_key(Path::new(JOURNAL)));
+    }
+}
+
+#[test]
+fn the_journals_of_all_shards_of_an_earlier_release_are_replayed() {
+    let mut disk = after_power_loss(&journaled().0);
+    let second = disk.files.get_mut(Path::new(JOURNAL)).unwrap().split_off(4096);
+    disk.files.insert("data/.journal.62".into(), second);
+    assert_eq!(replay(disk).0.batches().len(), 3);
+}
+
+#[test]
+fn an_entry_counts_only_if_the_one_before_it_is_durable() {
+    for (lost, durable_end, need) in [(0, 5, None), (1, 3, Some(SyncNeed::Segment))] {
+        let (mut bench, journal) = journaled();
+        let entries = [(); 2].map(|()| {
+            assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+            bench.log.add_to_journal(&mut journal.new_block()).unwrap()
+        });
+        assert_eq!(bench.log.sync_need(), None);
+        for entry in &entries[lost..] {
+            bench.log.on_journaled(*entry, &mut bench.out, &mut bench.events);
+        }
+        assert_eq!((bench.log.flushed_end_offset().0, bench.log.sync_need()), (durable_end, need));
     }
 }
 

@@ -72,7 +72,7 @@ impl ReplicaManager {
             || self.storage.settled_directory(log.key()).is_none()
     }
 
-    /// Ends the log's need for this shard's journal. Repeat it until the replica has moved.
+    /// Ends the log's need for the journal. Repeat it until the replica has moved.
     pub fn prepare_release(&mut self, cx: &mut Context<'_>, key: PartitionKey) {
         if let Some(token) = self.logs().find(key) {
             self.storage.logs_mut().leave_journal(cx, token);
