@@ -55,7 +55,7 @@ pub enum CrashCase {
     Move,
     /// A topic is deleted and recreated.
     Deletion,
-    /// Two logs fill a journal several times and roll, and the node shuts down.
+    /// The logs of two shards fill a journal several times and roll, and the node shuts down.
     Journal,
     /// The node starts after a power loss, and replays that journal.
     Replay,
@@ -105,6 +105,14 @@ impl CrashCase {
                 let deletable = TopicHistory { may_be_deleted: true, ..unsynced };
                 vec![synced, deletable]
             }
+        }
+    }
+
+    fn spec(self) -> NodeSpec {
+        let spec = NodeSpec::new(true, true);
+        match self {
+            Self::Journal | Self::Replay => NodeSpec { data_shards: 2, cores: 2, ..spec },
+            _ => spec,
         }
     }
 
@@ -224,7 +232,7 @@ fn run<N: Node>(
         schedule: Vec::new(),
         restart_after_failure: None,
         clients: Vec::new(),
-        spec: NodeSpec::new(true, true),
+        spec: case.spec(),
         settings: case.settings(),
         last_crash: None,
     };

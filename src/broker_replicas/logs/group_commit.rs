@@ -126,4 +126,6 @@ impl GroupCommit {
 }
 
 #[cfg(test)]
+mod shard_tests;
+#[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use protocol::ErrorCode;
 use records::{Batch, BatchBuilder, Compression, MaxTimestamp, NewRecord, Stamp};
 use shard_messages::{
     AppendPartition, AppendRequest, FetchMode, FetchParams, FetchPartition, FetchSource, Message,
-    OperationOutput, PartitionKey, Reply,
+    OperationOutput, PartitionKey, Reply, Request,
 };
 
 pub(crate) use super::time_slices::{BYTES_PER_SLICE, SEARCHES_MAX};
@@ -119,6 +119,20 @@ impl TestShard {
         files
     }
 
+    /// Removes the requests to other shards.
+    pub(crate) fn take_requests(&mut self) -> Vec<(ShardId, Request)> {
+        let mut requests = Vec::new();
+        for effect in self.effects.drain().collect::<Vec<_>>() {
+            match effect {
+                Effect::Mesh { to, message: Message::Request { body, .. }, .. } => {
+                    requests.push((to, body))
+                }
+                other => self.effects.push(other),
+            }
+        }
+        requests
+    }
+
     /// Performs the submitted file effects.
     pub fn perform_io(&mut self) -> Completions {
         let (mut completions, error) = (Vec::new(), self.error.take());
@@ -197,7 +211,11 @@ pub(crate) struct TestLogs {
 
 impl TestLogs {
     pub(crate) fn new() -> Self {
-        let shard = TestShard::new();
+        Self::of(TestShard::new().setup)
+    }
+
+    pub(crate) fn of(setup: Setup) -> Self {
+        let shard = TestShard { mail: Mail::new(setup.shard), setup, ..TestShard::new() };
         Self { manager: LogManager::new(&shard.setup, &Random::new(1)), shard, updates: Vec::new() }
     }
 

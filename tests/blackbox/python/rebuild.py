@@ -57,7 +57,7 @@ class Page:
             name = re.sub(r"\d{20}", "<number>", name).replace(".", r"\.")
             for words, pattern in [("<topic>-<partition>", r".+-\d+"), ("<number>", r"\d{20}"),
                                    ("<32 hex digits>", "[0-9a-f]{32}"), ("<0 to 3>", "[0-3]"),
-                                   ("<16 hex digits>", "[0-9a-f]{16}"), ("<shard>", r"\d+"),
+                                   ("<16 hex digits>", "[0-9a-f]{16}"),
                                    ("<offset>", r"\d{20}"), ("<time>", r"\d+"),
                                    ("<end offset>-<epoch>", r"\d{20}-\d{10}")]:
                 name = name.replace(words, pattern)

@@ -12,7 +12,7 @@ use sim_driver::{Crash, FaultPlan};
 const PARTITIONS: usize = 8;
 const ROUNDS: usize = 8;
 
-fn request(partitions: usize, value_bytes: usize) -> ProduceRequest {
+pub(super) fn request(partitions: usize, value_bytes: usize) -> ProduceRequest {
     let mut builder = BatchBuilder::new(Offset(0), Compression::None);
     builder.append(&NewRecord { value: Some(&vec![1; value_bytes]), ..NewRecord::default() });
     let records = Some(Records::Bytes(builder.build().bytes().clone()));
@@ -35,7 +35,7 @@ fn restart(cluster: &mut Cluster) {
     cluster.run_ms(15_000);
 }
 
-/// A stopped node with checkpoints, and with records that only its journals have.
+/// A stopped node with checkpoints, and with records that only its journal has.
 fn after_a_power_loss() -> Cluster {
     let mut cluster = synced_topic(PARTITIONS);
     cluster.stop(0);
@@ -62,7 +62,6 @@ fn a_start_fails_on_a_file_that_it_cannot_read_to_its_end_and_loses_nothing() {
         "log-start-offset-checkpoint",
         "replication-offset-checkpoint",
         ".journal.0",
-        ".journal.1",
         "t-0/leader-epoch-checkpoint",
         "t-0/00000000000000000000.log",
     ] {

@@ -10,6 +10,7 @@ mod fencing;
 mod groups;
 mod implicit_sessions;
 mod journal;
+mod journal_rounds;
 mod log_dirs;
 mod quorums;
 mod replication;

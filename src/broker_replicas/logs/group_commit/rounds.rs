@@ -130,6 +130,11 @@ impl Rounds {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn journal(&mut self) -> &mut Journal {
+        &mut self.journal
+    }
+
     pub(super) fn started_at(&self) -> Option<Instant> {
         self.started_at
     }

@@ -3,29 +3,36 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use base::ShardId;
+use base::Token;
+use io_api::FileEffect;
+use shard_messages::DiskSpace;
 
+use super::rounds::{CHOICE_PERIOD, SATURATED_ROUND_INTERVAL};
 use super::*;
 use crate::logs::Batches;
 use crate::logs::testing::{TestLogs, batch, config, stamped};
 
-struct Test {
-    logs: TestLogs,
+pub(super) struct Test {
+    pub(super) logs: TestLogs,
     tokens: Vec<Token>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Counts {
+pub(super) struct Counts {
     journal_syncs: usize,
     segment_syncs: usize,
     /// Of both kinds.
     syncs_in_flight_max: usize,
-    removals: usize,
+    pub(super) removals: usize,
 }
 
 impl Test {
     fn new(partitions: i32) -> Self {
-        let (mut logs, config) = (TestLogs::new(), config(&[("flush.messages", "1")]));
+        Self::on(TestLogs::new(), partitions)
+    }
+
+    pub(super) fn on(mut logs: TestLogs, partitions: i32) -> Self {
+        let config = config(&[("flush.messages", "1")]);
         Self { tokens: (0..partitions).map(|it| logs.open(it, config.clone())).collect(), logs }
     }
 
@@ -37,7 +44,7 @@ impl Test {
     }
 
     /// Writes a record to every log, and starts to sync it.
-    fn write(&mut self, bytes: usize) {
+    pub(super) fn write(&mut self, bytes: usize) {
         let logs = self.logs.manager.logs_mut();
         for &token in &self.tokens {
             let end = logs[token].end_offset();
@@ -50,7 +57,7 @@ impl Test {
         self.step();
     }
 
-    fn step(&mut self) -> bool {
+    pub(super) fn step(&mut self) -> bool {
         let had_io = self.logs.complete_io();
         self.logs.flush();
         had_io
@@ -61,20 +68,13 @@ impl Test {
         self.finish()
     }
 
-    fn finish(&mut self) -> Counts {
+    pub(super) fn finish(&mut self) -> Counts {
         let mut counts = Counts::default();
         loop {
-            let mut synced = BTreeSet::new();
-            for effect in self.logs.shard.pending_io() {
-                match effect {
-                    FileEffect::Sync { file, .. } => assert!(synced.insert(file.path())),
-                    FileEffect::Remove { .. } => counts.removals += 1,
-                    _ => {}
-                }
-            }
-            let count =
-                |end| synced.iter().filter(|it| it.to_string_lossy().ends_with(end)).count();
-            let [journal, segments] = [".journal.0", ".log"].map(count);
+            let effects = self.logs.shard.pending_io();
+            counts.removals +=
+                effects.iter().filter(|it| matches!(it, FileEffect::Remove { .. })).count();
+            let [journal, segments] = self.pending_syncs();
             counts.journal_syncs += journal;
             counts.segment_syncs += segments;
             counts.syncs_in_flight_max = counts.syncs_in_flight_max.max(journal + segments);
@@ -85,7 +85,26 @@ impl Test {
         }
     }
 
-    fn durable_logs(&self) -> usize {
+    /// Of the journal, and of segments.
+    pub(super) fn pending_syncs(&mut self) -> [usize; 2] {
+        let mut synced = BTreeSet::new();
+        for effect in self.logs.shard.pending_io() {
+            if let FileEffect::Sync { file, .. } = effect {
+                assert!(synced.insert(file.path()));
+            }
+        }
+        let count = |end| synced.iter().filter(|it| it.to_string_lossy().ends_with(end)).count();
+        [".journal.0", ".log"].map(count)
+    }
+
+    /// Replaces the journal, which no log may need, with one that low space keeps from growing.
+    pub(super) fn set_capacity(&mut self, bytes: u64) {
+        self.logs.manager.set_space(0, DiskSpace::Low);
+        let rounds = &self.logs.manager.group_commit().directories[0].rounds;
+        rounds.with(|it| *it.journal() = Journal::new(Path::new("/0"), 16 * bytes));
+    }
+
+    pub(super) fn durable_logs(&self) -> usize {
         self.tokens.iter().filter(|it| self.logs.manager.logs()[**it].meets_flush_policy()).count()
     }
 }
@@ -122,7 +141,7 @@ fn rounds_keep_a_distance_only_while_the_cpus_are_saturated() {
     test.step();
     let deadline = test.logs.manager.confirmation_deadline();
     assert_eq!(deadline, Some(due_at + SATURATED_CONFIRMATION_WAIT));
-    assert_eq!(test.finish(), syncs(2, 0, 1), "the rest of a full block does not wait");
+    assert_eq!(test.finish(), syncs(1, 0, 1));
     assert_eq!(test.logs.manager.group_commit().next_timer(), None);
 }
 
@@ -131,7 +150,7 @@ fn few_logs_and_large_writes_are_not_written_twice() {
     assert_eq!(Test::warm(3).commit(10), syncs(0, 3, 3));
     let mut test = Test::warm(20);
     assert_eq!(test.commit(70_000), syncs(0, 20, 16));
-    assert_eq!(test.commit(60_000), syncs(2, 0, 1), "a block has at most 1 MiB");
+    assert_eq!(test.commit(60_000), syncs(1, 0, 1));
     test.tokens.truncate(1);
     assert_eq!(test.commit(10), syncs(1, 0, 1));
     test.logs.shard.now.mono = test.logs.shard.now.mono + CHOICE_PERIOD;
@@ -141,8 +160,7 @@ fn few_logs_and_large_writes_are_not_written_twice() {
 #[test]
 fn segments_are_synced_before_the_journal_is_reused_and_while_it_is_full() {
     let mut test = Test::warm(100);
-    test.logs.manager.group_commit().directories[0].journal =
-        Journal::new(Path::new("/0"), ShardId(0), 72 << 10);
+    test.set_capacity(72 << 10);
     for _ in 0..3 {
         // A round takes 12 KiB.
         (0..2).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));

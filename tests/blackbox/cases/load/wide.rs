@@ -31,7 +31,7 @@ pub(crate) struct WideTopic {
 }
 
 impl WideTopic {
-    /// Journals are used only if a shard has at least four of the partitions.
+    /// A journal is used only if its log directory has at least four of the partitions.
     pub(crate) fn create(broker: &Broker, partitions: i32) -> WideTopic {
         broker.client().create_topic(TOPIC, partitions, &SETTINGS);
         WideTopic::existing(broker, partitions, 0)

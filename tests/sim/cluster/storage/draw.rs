@@ -142,7 +142,8 @@ impl Generator {
         }
         Self {
             setup,
-            data_shards: [(); BROKERS].map(|()| pick(&mut rng, &[1, 1, 2, 3])),
+            data_shards: [(); BROKERS]
+                .map(|()| pick(&mut rng, &[1, 1, 2, 3]) + u16::from(is_journaled)),
             faults,
             incidents,
             crashes,

@@ -93,7 +93,7 @@ fn all_replicas_sync_dependencies_only_while_a_topic_is_synced() {
     assert_eq!(transact(cluster), [0; 4]);
     cluster.alter(Entity::Topic("a"), SYNCED);
     assert_eq!(TOPICS.map(|topic| synced_replicas(cluster, topic)), [3; 4], "earlier records");
-    // Those four simultaneous syncs make a shard use its journal for a second.
+    // Those four simultaneous syncs make a node use its journal for a second.
     cluster.run_ms(1_100);
     assert_eq!(transact(cluster), [3; 4]);
     cluster.write("b", ("key", None));
