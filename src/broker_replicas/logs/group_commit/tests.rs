@@ -164,7 +164,7 @@ fn segments_are_synced_before_the_journal_is_reused_and_while_it_is_full() {
     for _ in 0..3 {
         // A round takes 12 KiB.
         (0..2).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));
-        assert_eq!(test.commit(10), syncs(1, 100, 2));
+        assert_eq!(test.commit(10), syncs(1, 100, 1));
     }
     let overfull = test.commit(20_000);
     assert!(overfull.segment_syncs >= 97 && overfull.syncs_in_flight_max <= 33, "{overfull:?}");
