@@ -26,6 +26,15 @@ pub struct DiskSample {
     pub syncs: (u64, Duration),
     /// The same for write-backs.
     pub write_backs: (u64, Duration),
+    /// The completed steps of write-backs and of readahead, and their total time. Unlike a sync, a
+    /// step has a bounded size, so its time shows the disk's queue.
+    pub steps: (u64, Duration),
+    /// The steps that have started.
+    pub started_steps: u64,
+    /// The steps of write-backs that have used all of [`DiskLimits::write_back_requests`].
+    pub limited_steps: u64,
+    /// The bytes of readahead.
+    pub read_bytes: u64,
     /// The bytes of discarded files that are not freed yet.
     pub pending_removal_bytes: u64,
 }
@@ -42,10 +51,23 @@ pub struct ColdReads {
 /// Limits in bytes per second, which are positive. `None` is no limit.
 #[derive(Clone, Debug, Default)]
 pub struct IoRates {
+    /// By log directory, for the whole node.
+    pub disks: Vec<DiskLimits>,
     /// For freeing discarded files, by log directory.
     pub removals: Vec<Option<u64>>,
     /// For the sends from the disk of each of the core's connections.
     pub cold_reads: Option<u64>,
     /// For the bytes that the node's copies to remote storage read and send.
     pub uploads: Option<u64>,
+}
+
+/// The limits that keep the queue of one disk short. They are positive, and `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskLimits {
+    /// The requests of up to 256 KiB that all write-backs have in flight.
+    pub write_back_requests: Option<u64>,
+    /// The bytes per second of all readahead.
+    pub read_rate: Option<u64>,
+    /// The readahead after one cache miss. The driver rounds it up to whole requests.
+    pub readahead_bytes: Option<u64>,
 }

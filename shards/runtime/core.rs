@@ -215,7 +215,7 @@ impl<M: Send + 'static> Core<M> {
         sample.oldest_upload = self.remote.oldest_upload();
         sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();
         for rates in self.machines.iter_mut().filter_map(|it| it.machine.schedule_io(now, sample)) {
-            self.disks.limit_removals(&rates.removals);
+            self.disks.limit(rates);
             self.network.cold_reads.set_rate(rates.cold_reads);
             self.remote.limit_uploads(rates.uploads);
         }

@@ -83,6 +83,8 @@ counters! {
     file_read_bytes,
     /// Bytes written to files.
     file_written_bytes,
+    /// Writes that a disk thread took, because they could have waited for a sync or a read.
+    contended_writes,
     /// Files synced.
     syncs,
     /// Receives that copied their data because all chunks were pinned.

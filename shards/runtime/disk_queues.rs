@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::{Duration, Instant, SortedMap};
-use uring::voluntary_switches;
 
 use crate::context::MachineId;
 
@@ -28,10 +27,6 @@ const WAITING_MAX: usize = 1 << 20;
 const WAITING_FOR_CONNECTIONS_MAX: usize = 1 << 16;
 /// How long a disk stays marked as slow.
 const SLOW_FOR: Duration = Duration::from_secs(1);
-/// For this time after a long write, the following ones are checked for waits.
-const SUSPECT_FOR: Duration = Duration::from_millis(500);
-/// A longer sync marks the disk as slow even while write-backs complete.
-const BUSY_SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// Identifies one of a core's queues of file operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,15 +89,8 @@ pub(crate) struct DiskQueues<T> {
     disks: Vec<PathBuf>,
     queues: SortedMap<DiskQueue, Queue<T>>,
     /// By disk. The last entry is for files on no known disk.
-    health: Vec<Health>,
+    slow_until: Vec<Instant>,
     progress: Arc<Progress>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Health {
-    slow_until: Instant,
-    /// A long write that waits before this time marks the disk as slow.
-    suspect_until: Instant,
 }
 
 struct Queue<T> {
@@ -120,8 +108,8 @@ impl<T> Default for Queue<T> {
 
 impl<T> DiskQueues<T> {
     pub(crate) fn new(disks: Vec<PathBuf>, progress: Arc<Progress>) -> Self {
-        let health = vec![Health::default(); disks.len() + 1];
-        Self { disks, queues: SortedMap::new(), health, progress }
+        let slow_until = vec![Instant::ZERO; disks.len() + 1];
+        Self { disks, queues: SortedMap::new(), slow_until, progress }
     }
 
     /// Finds the disk by path prefix, because `stat` on a stalled file system could block.
@@ -183,34 +171,12 @@ impl<T> DiskQueues<T> {
     }
 
     pub(crate) fn is_slow(&self, disk: Option<usize>, now: Instant) -> bool {
-        now < self.health[self.index_of(disk)].slow_until
+        now < self.slow_until[self.index_of(disk)]
     }
 
-    fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
+    pub(crate) fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
         let index = self.index_of(disk);
-        self.health[index].slow_until = now + SLOW_FOR;
-    }
-
-    /// Precedes an inline write. Returns the thread's waits so far, if the disk is under suspicion.
-    #[inline]
-    pub(crate) fn watch_write(&self, disk: Option<usize>, now: Instant) -> Option<u64> {
-        (now < self.health[self.index_of(disk)].suspect_until).then(voluntary_switches)
-    }
-
-    /// Marks the disk, unless the write may only have been preempted and was not seen to wait.
-    /// `switches` is the result of [`Self::watch_write`].
-    pub(crate) fn on_long_write(
-        &mut self,
-        disk: Option<usize>,
-        now: Instant,
-        may_be_preempted: bool,
-        switches: Option<u64>,
-    ) {
-        if !may_be_preempted || switches.is_some_and(|before| before != voluntary_switches()) {
-            return self.mark_slow(disk, now);
-        }
-        let index = self.index_of(disk);
-        self.health[index].suspect_until = now + SUSPECT_FOR;
+        self.slow_until[index] = now + SLOW_FOR;
     }
 
     /// Marks each disk with a queue of whose kind no core has completed anything for `limit`.
@@ -224,27 +190,12 @@ impl<T> DiskQueues<T> {
         let slow: Vec<_> = busy
             .filter(|(key, _)| key.kind != QueueKind::Removals)
             .map(|(key, queue)| {
-                (now.since(queue.busy_since.max(self.progress.at(key.disk, key.kind))), *key)
+                (now.since(queue.busy_since.max(self.progress.at(key.disk, key.kind))), key.disk)
             })
-            .filter(|(waited, key)| {
-                *waited >= limit && !self.is_busy_sync(*key, *waited, limit, now)
-            })
-            .map(|(waited, key)| (waited, key.disk))
+            .filter(|(waited, _)| *waited >= limit)
             .collect();
         slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
         slow.into_iter().max()
-    }
-
-    /// A sync takes long on a disk that is merely busy, where write-backs keep completing.
-    fn is_busy_sync(
-        &self,
-        key: DiskQueue,
-        waited: Duration,
-        limit: Duration,
-        now: Instant,
-    ) -> bool {
-        let written_back_at = self.progress.at(key.disk, QueueKind::WriteBacks);
-        key.kind == QueueKind::Syncs && waited < BUSY_SYNC_MAX && now < written_back_at + limit
     }
 
     fn index_of(&self, disk: Option<usize>) -> usize {
@@ -334,39 +285,5 @@ mod tests {
         queues.complete(queue, at(700));
         assert_eq!(queues.find_slow(limit, at(1000)), None);
         assert_eq!([1698, 1699].map(|ms| queues.is_slow(Some(1), at(ms))), [true, false]);
-    }
-
-    #[test]
-    fn long_sync_does_not_mark_a_disk_slow_while_write_backs_complete() {
-        let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
-        let mut queues = queues_of(&["/a"]);
-        let [syncs, write_backs] = [QueueKind::Syncs, QueueKind::WriteBacks]
-            .map(|kind| queues.queue_of(0, Path::new("/a/t"), kind));
-        assert!([syncs, write_backs].iter().all(|it| queues.admit(*it, (), at(0)).is_some()));
-        queues.complete(write_backs, at(90));
-        assert_eq!(queues.find_slow(limit, at(189)), None);
-        assert_eq!(queues.find_slow(limit, at(190)), Some((Duration::from_millis(190), Some(0))));
-        assert!(queues.admit(write_backs, (), at(990)).is_some());
-        queues.complete(write_backs, at(990));
-        assert_eq!(queues.find_slow(limit, at(999)), None);
-        assert_eq!(queues.find_slow(limit, at(1_000)), Some((BUSY_SYNC_MAX, Some(0))));
-    }
-
-    #[test]
-    fn on_a_contended_cpu_only_a_second_long_write_that_waits_marks_a_disk() {
-        // The time of the second write, whether it waits, and whether it may have been preempted.
-        let is_marked = |ms, waits: bool, may_be_preempted| {
-            let (mut queues, disk) = (queues_of::<()>(&["/a"]), Some(0));
-            let now = NOW + Duration::from_millis(ms);
-            queues.on_long_write(disk, NOW, true, queues.watch_write(disk, NOW));
-            assert!(!queues.is_slow(disk, NOW) && queues.watch_write(None, NOW).is_none());
-            let switches = queues.watch_write(disk, now).map(|it| it.wrapping_sub(waits.into()));
-            queues.on_long_write(disk, now, may_be_preempted, switches);
-            queues.is_slow(disk, now)
-        };
-        assert!(is_marked(499, true, true));
-        assert!(!is_marked(499, false, true));
-        assert!(!is_marked(500, true, true));
-        assert!(is_marked(500, false, false));
     }
 }

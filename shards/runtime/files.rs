@@ -10,6 +10,7 @@ mod jobs;
 mod order;
 mod reclaimer;
 mod shortages;
+mod throttle;
 mod workers;
 
 use std::io;
@@ -24,6 +25,7 @@ pub(crate) use self::disks::Disks;
 use self::jobs::{Job, JobResult, Open, Opened};
 use self::order::BusyFile;
 use self::shortages::despite_shortages;
+pub(crate) use self::throttle::READAHEAD_BYTES;
 use self::workers::Workers;
 use crate::clock::Clock;
 use crate::context::{ConnectionKey, Context, MachineId};
@@ -40,7 +42,9 @@ const WARM_FOR: Duration = Duration::from_secs(1);
 /// How often the queues are checked for a slow disk.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// An inline write is slow after this fraction of [`Settings::slow_disk`].
-const SLOW_WRITE_DIVISOR: u32 = 5;
+const SLOW_WRITE_DIVISOR: u32 = 25;
+/// The same while other threads compete for the CPU.
+const PREEMPTED_WRITE_DIVISOR: u32 = 5;
 /// A disk that has completed nothing for this long is logged, at most this often.
 const STALL_WARNING: Duration = Duration::from_secs(10);
 
@@ -62,6 +66,8 @@ pub(crate) struct Prefetch {
     pub(crate) file: Arc<OpenFile>,
     pub(crate) position: u64,
     pub(crate) length: usize,
+    /// After a cache miss, the end of the range that had it. Readahead then precedes the read.
+    pub(crate) missed_until: Option<u64>,
     pub(crate) advice: Option<RangeAdvice>,
 }
 
@@ -87,8 +93,6 @@ pub(crate) struct Files {
     open_files: Arc<OpenFiles>,
     slow_disk: Duration,
     slow_write: Duration,
-    /// Whether other threads compete for the CPU.
-    is_contended: bool,
     check_at: Instant,
     warn_at: Instant,
     clock: Clock,
@@ -120,7 +124,6 @@ impl Files {
             open_files: Arc::clone(&shared.open_files),
             slow_disk: settings.slow_disk,
             slow_write: settings.slow_disk / SLOW_WRITE_DIVISOR,
-            is_contended: false,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
             clock: shared.clock(),
@@ -131,7 +134,8 @@ impl Files {
 
     /// On a contended CPU a write can be preempted for long, and disk threads would add to that.
     pub(crate) fn set_contended(&mut self, is_contended: bool) {
-        self.is_contended = is_contended;
+        let divisor = if is_contended { PREEMPTED_WRITE_DIVISOR } else { SLOW_WRITE_DIVISOR };
+        self.slow_write = self.slow_disk / divisor;
     }
 
     /// [`Self::perform`] for a write, which usually finds its file open and idle. Returns true if
@@ -252,9 +256,12 @@ impl Files {
                     return ctx.done(owner, token, Ok(()));
                 };
                 self.busy_mut(&file).on_write_back_started();
-                let write_back = move |_: &Shared| {
+                let throttle = Arc::clone(self.workers.disks.throttle(disk));
+                let write_back = move |shared: &Shared| {
                     let failed = |error| jobs::sync_error(WRITE_BACK, &file.path(), &error);
-                    let result = open.write_back(position, length).map_err(failed);
+                    let range = position..position + u64::from(length);
+                    let write = |position, length| open.write_back(position, length);
+                    let result = throttle.write_back(shared.clock(), range, write).map_err(failed);
                     JobResult::WrittenBack(token, file, result)
                 };
                 (QueueKind::WriteBacks, Box::new(write_back))
@@ -267,8 +274,9 @@ impl Files {
         self.workers.submit(queue(kind), job, ctx.now);
     }
 
-    /// Writes inline, unless there is a sign that the write would wait for the disk. ext4 has no
-    /// buffered write that refuses to wait. The result is that of [`Self::perform_write`].
+    /// Writes inline, unless the write could wait for the disk. `RWF_NOWAIT` alone cannot decide
+    /// that: ext4 lacks it, and XFS refuses each write that changes the modification time. The
+    /// result is that of [`Self::perform_write`].
     #[inline(always)]
     fn write<M>(
         &mut self,
@@ -291,13 +299,14 @@ impl Files {
             self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
             return false;
         }
-        let switches = self.workers.queues.watch_write(disk, ctx.now);
+        if open.is_write_contended() {
+            return self.write_contended((owner, token), (file, open), position, parts, ctx.now);
+        }
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
         if ended >= started + self.slow_write {
-            let may_be_preempted = self.is_contended && ended.since(started) < self.slow_disk;
-            self.workers.queues.on_long_write(disk, ended, may_be_preempted, switches);
+            self.workers.queues.mark_slow(disk, ended);
         }
         match result {
             Ok(bytes) => {
@@ -310,6 +319,31 @@ impl Files {
             Err(error) => {
                 ctx.done(owner, token, Err(io_error(WRITE, file.path().display(), &error)));
             }
+        }
+        false
+    }
+
+    /// Writes while a disk thread may hold a lock that the write needs.
+    #[inline(never)]
+    fn write_contended(
+        &mut self,
+        (owner, token): (MachineId, Token),
+        (file, open): (FileRef, Arc<OpenFile>),
+        position: u64,
+        parts: Vec<Bytes>,
+        now: Instant,
+    ) -> bool {
+        if let Some(bytes) = open.try_write(&parts, position) {
+            self.counters.file_written_bytes.add(bytes);
+            return true;
+        }
+        self.counters.contended_writes.add(1);
+        if open.shares_write_lock() {
+            let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
+            let job = self.modification(token, file, WRITE, move || open.write(&parts, position));
+            self.workers.submit_batched(queue, job, now);
+        } else {
+            self.write_on_thread((owner, token), (file, open), position, parts, now);
         }
         false
     }
@@ -598,18 +632,27 @@ impl Files {
         Ok(())
     }
 
+    /// Charges a cache miss to the limit of its disk, and returns when its read may start.
+    pub(crate) fn reserve_read(&self, disk: Option<usize>, now: Instant) -> Instant {
+        self.workers.disks.throttle(disk).reserve_read(now)
+    }
+
     /// Reads the start of that slice. [`Self::poll`] has the result.
     pub(crate) fn prefetch(
         &mut self,
         (owner, socket): ConnectionKey,
-        Prefetch { file, position, length, advice }: Prefetch,
+        Prefetch { file, position, length, missed_until, advice }: Prefetch,
         now: Instant,
     ) -> io::Result<()> {
         let queue = DiskQueue { owner, disk: file.disk(), kind: QueueKind::Reads };
         self.workers.queues.check_room(queue)?;
         let advise = advice.map(|advice| advise(Arc::clone(&file), advice));
         let mut buffer = BytesMut::with_capacity(length);
+        let throttle = Arc::clone(self.workers.disks.throttle(queue.disk));
         let read: Job = Box::new(move |shared| {
+            if let Some(end) = missed_until {
+                throttle.read_ahead(shared.clock(), &file, position..end);
+            }
             let result = despite_shortages(shared, || file.read(&mut buffer, position, length));
             JobResult::Prefetched(socket, result.map(|_| buffer))
         });

@@ -810,13 +810,18 @@ impl Network {
             }
             Ok(SendStatus::Cold(range))
                 if range.is_known_miss()
-                    && !self.cold_reads.admit(now, (owner, socket), &mut connection.cold) =>
+                    && !self.cold_reads.admit(
+                        now,
+                        (owner, socket),
+                        &mut connection.cold,
+                        || files.reserve_read(range.disk(), now),
+                    ) =>
             {
                 counters.cold_reads_postponed.add(1);
                 connection.sending = SendState::AwaitingFile;
             }
             Ok(SendStatus::Cold(range)) => {
-                counters.cold_ranges.add(1);
+                counters.cold_ranges.add(range.may_be_miss().into());
                 let prefetch = connection.queue.prefetch(range);
                 connection.sending = SendState::AwaitingFile;
                 if let Err(error) = files.prefetch((owner, socket), prefetch, now) {

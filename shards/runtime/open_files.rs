@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use base::{CompactSort, Locked};
 use io_api::{FileRef, WeakFileRef};
-use uring::{JobQueue, OpenCount, OpenFile, deferring_closes};
+use uring::{JobQueue, LockTable, OpenCount, OpenFile, deferring_closes};
 
 /// Data files may use this fraction of the open file limit.
 const OPEN_FILES_SHARE: usize = 2;
@@ -22,6 +22,7 @@ const EVICTED_DIVISOR: usize = 4;
 
 /// The open data files of a node, and the number of its connections.
 pub(crate) struct OpenFiles {
+    pub(crate) locks: LockTable,
     count: OpenCount,
     count_max: usize,
     /// The connections of all cores, inbound and outbound.
@@ -41,6 +42,7 @@ impl OpenFiles {
     pub(crate) fn new(limit: usize, threads: usize, evictions: JobQueue) -> Self {
         let spare = limit / SPARE_SHARE + THREAD_DESCRIPTORS * threads;
         Self {
+            locks: LockTable::default(),
             count: OpenCount::default(),
             count_max: limit / OPEN_FILES_SHARE,
             sockets: AtomicUsize::new(0),

@@ -14,7 +14,7 @@ use uring::{OpenFile, Residency, Socket};
 
 pub(crate) use self::pacing::{ColdProgress, ColdReadPacer};
 use crate::counters::Counters;
-use crate::files::{Prefetch, RangeAdvice, handle_to_send};
+use crate::files::{Prefetch, READAHEAD_BYTES, RangeAdvice, handle_to_send};
 use crate::scratch::Scratch;
 use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsStream};
 use crate::transport::Transport;
@@ -23,8 +23,6 @@ use crate::transport::Transport;
 const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
 /// The most that one read prefetches.
 const READ_BYTES_MAX: usize = 128 << 10;
-/// The readahead after a cache miss. It keeps the disk busy; more would delay other requests.
-const READAHEAD_BYTES: u64 = 2 << 20;
 /// The bytes that a TLS connection may encrypt at once. The rest needs the turn's file budget.
 const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
 
@@ -57,10 +55,10 @@ pub(crate) struct SendQueue {
     parts: VecDeque<Pending>,
     /// The first slice's file is known to be cached up to this position.
     resident_until: u64,
-    /// Readahead was requested up to this position.
+    /// Readahead was requested up to this position, where cache misses cannot be detected.
     readahead_until: u64,
-    /// The last cold range was of a remote file, where `sendfile` may wait even for cached pages.
-    is_remote: bool,
+    /// The last cold range was no cache miss, so `sendfile` may wait even after it was read.
+    sends_copy: bool,
 }
 
 /// Why sending stopped.
@@ -77,22 +75,31 @@ pub(crate) enum SendStatus {
     Cold(ColdRange),
 }
 
-/// The start of a slice that is not in the page cache.
+/// The start of a slice that cannot be sent without waiting.
 #[derive(Debug)]
 pub(crate) struct ColdRange {
     file: Arc<OpenFile>,
     position: u64,
     length: usize,
+    residency: Residency,
 }
 
 impl ColdRange {
-    fn at(file: &Arc<OpenFile>, position: u64, wanted: usize) -> Self {
-        Self { file: Arc::clone(file), position, length: wanted.min(READ_BYTES_MAX) }
+    fn at(file: &Arc<OpenFile>, position: u64, length: usize, residency: Residency) -> Self {
+        Self { file: Arc::clone(file), position, length, residency }
     }
 
-    /// On a remote file system every range counts as cold, so it may be the end of a live log.
+    /// Any other range may be the end of a live log.
     pub(crate) fn is_known_miss(&self) -> bool {
-        !self.file.is_remote()
+        self.residency == Residency::Cold
+    }
+
+    pub(crate) fn may_be_miss(&self) -> bool {
+        matches!(self.residency, Residency::Cold | Residency::Unknown)
+    }
+
+    pub(crate) fn disk(&self) -> Option<usize> {
+        self.file.disk()
     }
 }
 
@@ -269,12 +276,13 @@ impl SendQueue {
             Err(file) => return Ok(Some(SendStatus::Unopened(file.clone()))),
         };
         let mut wanted = usize::try_from(*left).unwrap_or(usize::MAX).min(budget.file_bytes);
-        if self.resident_until <= *position {
+        if self.resident_until <= *position || file.is_read_contended() {
             match resident_until(file, *position, *left, wanted as u64) {
-                Some(until) => self.resident_until = until,
-                None => {
-                    self.is_remote = file.is_remote();
-                    return Ok(Some(SendStatus::Cold(ColdRange::at(file, *position, wanted))));
+                Ok(until) => self.resident_until = until,
+                Err(residency) => {
+                    let range = ColdRange::at(file, *position, wanted, residency);
+                    (self.resident_until, self.sends_copy) = (0, !range.is_known_miss());
+                    return Ok(Some(SendStatus::Cold(range)));
                 }
             }
         }
@@ -305,9 +313,13 @@ impl SendQueue {
 
     /// The read that [`Self::on_prefetched`] awaits, and advice that is not awaited.
     pub(crate) fn prefetch(&mut self, range: ColdRange) -> Prefetch {
-        let ColdRange { file, position, length } = range;
-        let advice = read_ahead(position, &mut self.readahead_until);
-        Prefetch { file, position, length, advice }
+        let ColdRange { file, position, length, residency } = range;
+        let (missed_until, advice) = match residency {
+            Residency::Cold => (Some(position + length as u64), None),
+            Residency::Unknown => (None, read_ahead(position, &mut self.readahead_until)),
+            Residency::Locked | Residency::Resident => (None, None),
+        };
+        Prefetch { file, position, length: length.min(READ_BYTES_MAX), missed_until, advice }
     }
 
     /// Handles a completed read of the first slice. Fails if the file is shorter than the slice.
@@ -323,7 +335,7 @@ impl SendQueue {
         match transport {
             // Residency is not checked again. If memory pressure has already evicted the range,
             // `sendfile` blocks, but the connection makes progress.
-            Transport::Plain if !self.is_remote => {
+            Transport::Plain if !self.sends_copy => {
                 self.resident_until = *position + buffer.len() as u64;
             }
             _ => {
@@ -384,7 +396,9 @@ impl SendQueue {
                     match file.read_cached(batch.gathered(), *position, left.min(room)) {
                         Ok(0) => return Err(unexpected_eof()),
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                            let range = ColdRange::at(file, *position, left);
+                            let length = left.min(uring::REQUEST_BYTES as usize);
+                            let residency = residency(file, *position, length as u64);
+                            let range = ColdRange::at(file, *position, length, residency);
                             return Ok(Some(SendStatus::Cold(range)));
                         }
                         length => length?,
@@ -416,16 +430,24 @@ impl SendQueue {
 
 /// The end of the cached range at `position`, if it has at least `wanted` bytes. A large window is
 /// checked first, so that a cached file needs only one check per megabyte.
-fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Option<u64> {
-    if file.is_remote() {
-        return None;
+fn resident_until(
+    file: &OpenFile,
+    position: u64,
+    left: u64,
+    wanted: u64,
+) -> Result<u64, Residency> {
+    let check = |length| match residency(file, position, length) {
+        Residency::Resident => Ok(position + length),
+        other => Err(other),
+    };
+    match check(left.min(RESIDENT_WINDOW_BYTES).max(wanted)) {
+        Err(Residency::Cold) => check(wanted),
+        result => result,
     }
-    let window = left.min(RESIDENT_WINDOW_BYTES).max(wanted);
-    if file.residency(position, window) == Residency::Resident {
-        return Some(position + window);
-    }
-    let resident = file.residency(position, wanted) == Residency::Resident;
-    resident.then_some(position + wanted)
+}
+
+fn residency(file: &OpenFile, position: u64, length: u64) -> Residency {
+    if file.is_remote() { Residency::Unknown } else { file.residency(position, length) }
 }
 
 /// The readahead for `position`, unless at least half of it was already requested.

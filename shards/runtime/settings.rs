@@ -37,7 +37,7 @@ pub struct Settings {
     pub disk_threads_max: usize,
     /// A machine with disk threads of its own, so that it never waits behind the others.
     pub urgent_shard: Option<ShardId>,
-    /// A disk that completes nothing for this long, or holds an inline write for a fifth of it, is
+    /// A disk that completes nothing for this long, or holds an inline write for a part of it, is
     /// slow: disk threads take over its writes.
     pub slow_disk: Duration,
     /// The TLS threads. Without them, every TLS connection fails.
@@ -76,7 +76,7 @@ impl Default for Settings {
             disks: Vec::new(),
             disk_threads_max: 144,
             urgent_shard: None,
-            slow_disk: Duration::from_millis(100),
+            slow_disk: Duration::from_millis(500),
             tls: None,
             handshake_timeout: Duration::from_secs(10),
             remote_storage: None,

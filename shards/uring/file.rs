@@ -1,7 +1,11 @@
 //! Open files: reads, writes and page cache residency checks.
 
+mod locks;
+mod readahead;
+
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind::{ResourceBusy, Unsupported};
 use std::io::{self, IoSlice};
 use std::mem::ManuallyDrop;
 use std::num::NonZeroU64;
@@ -15,6 +19,9 @@ use bytes::{Bytes, BytesMut};
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::fs::{fadvise, fallocate, fcntl_setfl, fdatasync, fstatfs};
 
+use self::locks::FileLocks;
+pub use self::locks::LockTable;
+pub use self::readahead::REQUEST_BYTES;
 use crate::error::{checked, is_shortage, retry};
 use crate::pool::JobQueue;
 
@@ -60,6 +67,7 @@ pub struct OpenFile {
     is_remote: bool,
     is_write_through: bool,
     is_uncached: bool,
+    locks: FileLocks,
     disk: Option<usize>,
     /// The queue that closes the file, unless a thread of the same pool drops it.
     close_queue: Option<JobQueue>,
@@ -77,6 +85,10 @@ pub enum Residency {
     Resident,
     /// At least one page must be read first.
     Cold,
+    /// A write or resize holds a lock that a read would wait for.
+    Locked,
+    /// The kernel cannot tell on this file system.
+    Unknown,
 }
 
 impl OpenFile {
@@ -94,8 +106,8 @@ impl OpenFile {
         };
         count.fetch_add(1, Ordering::Relaxed);
         let (used_at, count) = (AtomicU64::new(0), Arc::clone(count));
-        let is_remote =
-            !fstatfs(&file).is_ok_and(|it| !REMOTE_FILE_SYSTEMS.contains(&(it.f_type as u32)));
+        let file_system = file_system(&file);
+        let is_remote = file_system.is_none_or(|it| REMOTE_FILE_SYSTEMS.contains(&it));
         // Otherwise the first read after each write updates the inode, which can wait for the
         // journal. Only the file's owner may turn that off.
         let _ = fcntl_setfl(&file, OFlags::NOATIME);
@@ -106,6 +118,7 @@ impl OpenFile {
             is_remote,
             is_write_through: false,
             is_uncached: false,
+            locks: FileLocks::new(file_system),
             disk: None,
             close_queue: None,
             written_at,
@@ -135,7 +148,7 @@ impl OpenFile {
 
     /// Whether a write at `position` would first read the start of its page from the disk.
     pub fn needs_read_before_write(&self, position: u64) -> bool {
-        page_start(position) < position && self.residency(position - 1, 1) == Residency::Cold
+        page_start(position) < position && self.residency(position - 1, 1) != Residency::Resident
     }
 
     /// The disk index from [`Self::set_disk`].
@@ -178,8 +191,8 @@ impl OpenFile {
     /// 0 only at the end of the file, but any other count says nothing about that end.
     ///
     /// # Errors
-    /// `WouldBlock` if the data is not cached, memory is short, or the file system lacks
-    /// `RWF_NOWAIT`.
+    /// `WouldBlock` if the data is not cached, the file is locked, memory is short, or the file
+    /// system lacks `RWF_NOWAIT`.
     pub fn read_cached(
         &self,
         buffer: &mut BytesMut,
@@ -189,7 +202,7 @@ impl OpenFile {
         if self.is_uncached {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        self.check_cached(position, self.read_with(libc::RWF_NOWAIT, buffer, position, length))
+        self.check_cached(position, self.try_read(buffer, position, length))
     }
 
     fn check_cached(&self, position: u64, result: io::Result<usize>) -> io::Result<usize> {
@@ -198,7 +211,9 @@ impl OpenFile {
             Ok(0) if self.is_remote || !self.length().is_ok_and(|end| end <= position) => {
                 Err(io::ErrorKind::WouldBlock.into())
             }
-            Err(error) if error.kind() == io::ErrorKind::Unsupported || is_shortage(&error) => {
+            Err(error)
+                if matches!(error.kind(), Unsupported | ResourceBusy) || is_shortage(&error) =>
+            {
                 Err(io::ErrorKind::WouldBlock.into())
             }
             result => result,
@@ -214,6 +229,10 @@ impl OpenFile {
         if length == 0 {
             return Ok(0);
         }
+        if let Some(count) = self.read_beside_appends(buffer, position, length) {
+            return Ok(count);
+        }
+        let _held = self.locks.hold_for_read();
         self.repeat_if_empty(position, || match self.is_uncached {
             true => self.read_direct(buffer, position, length),
             false => self.read_with(0, buffer, position, length),
@@ -302,6 +321,7 @@ impl OpenFile {
     /// The file system's error. The write may be partial.
     pub fn write(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
         self.check_writable()?;
+        let _change = self.locks.begin_change();
         if let [part] = parts {
             // `pwrite` saves the copy of an `iovec`. A short write is repeated in full below.
             file_offset(position)?;
@@ -383,8 +403,9 @@ impl OpenFile {
     pub fn allocate(&self, position: u64, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(position.max(length))?;
+        let _change = self.locks.begin_change();
         match retry(|| fallocate(&*self.file, FallocateFlags::KEEP_SIZE, position, length)) {
-            Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
+            Err(error) if error.kind() != Unsupported => Err(error),
             _ => Ok(()),
         }
     }
@@ -396,6 +417,7 @@ impl OpenFile {
     pub fn truncate(&self, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(length)?;
+        let _change = self.locks.begin_change();
         self.file.set_len(length)
     }
 
@@ -404,6 +426,7 @@ impl OpenFile {
     /// # Errors
     /// The file system's error. The kernel reports it only once, so the call must not be repeated.
     pub fn sync(&self) -> io::Result<()> {
+        let _held = self.locks.hold();
         retry(|| fdatasync(&*self.file))
     }
 
@@ -425,12 +448,16 @@ impl OpenFile {
 
     /// `posix_fadvise`, which can block. A `length` of 0 means up to the end of the file.
     pub fn advise(&self, position: u64, length: u64, advice: io_api::Advice) {
-        let advice = match advice {
-            io_api::Advice::WillNeed => Advice::WillNeed,
-            io_api::Advice::DontNeed => Advice::DontNeed,
-        };
-        // A failure affects only latency.
-        let _ = fadvise(&*self.file, position, NonZeroU64::new(length), advice);
+        match advice {
+            io_api::Advice::WillNeed => {
+                let end = NonZeroU64::new(length).map_or(u64::MAX, |it| it.get() + position);
+                self.start_reading(position..end.min(self.length().unwrap_or(0)));
+            }
+            // A failure affects only latency.
+            io_api::Advice::DontNeed => {
+                _ = fadvise(&*self.file, position, NonZeroU64::new(length), Advice::DontNeed);
+            }
+        }
     }
 
     /// Whether a range is in the page cache, so that `sendfile` will not wait for the disk.
@@ -439,23 +466,25 @@ impl OpenFile {
         let pages = pages_spanned(position..end, *PAGE_BYTES);
         // Older kernels and some seccomp profiles lack `cachestat`.
         let cached = self.cached_pages(position, length).ok().map(|cached| cached >= pages);
+        if cached == Some(false) {
+            return Residency::Cold;
+        }
         // `cachestat` also counts pages whose read is in flight, so probe with `RWF_NOWAIT`.
         let mut byte = BytesMut::with_capacity(1);
-        let mut is_read = |at| {
+        let probe = |at| {
             byte.clear();
-            match self.read_with(libc::RWF_NOWAIT, &mut byte, at, 1) {
+            match self.try_read(&mut byte, at, 1) {
                 // Without `RWF_NOWAIT`, rely on `cachestat` alone.
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => cached == Some(true),
-                result => self.check_cached(at, result).is_ok(),
+                Err(error) if error.kind() == Unsupported => {
+                    cached.is_none().then_some(Residency::Unknown)
+                }
+                Err(error) if error.kind() == ResourceBusy => Some(Residency::Locked),
+                result => self.check_cached(at, result).is_err().then_some(Residency::Cold),
             }
         };
         let between = (position..end).step_by(PROBE_STRIDE_BYTES as usize).skip(1).map(|at| at - 1);
         let mut probes = [position].into_iter().chain(between).chain([end - 1]);
-        if cached != Some(false) && probes.all(&mut is_read) {
-            Residency::Resident
-        } else {
-            Residency::Cold
-        }
+        probes.find_map(probe).unwrap_or(Residency::Resident)
     }
 
     fn cached_pages(&self, position: u64, length: u64) -> io::Result<u64> {
@@ -516,6 +545,11 @@ pub fn page_start(position: u64) -> u64 {
 /// Converts a position to an `off_t`, or fails with `EFBIG`.
 pub(crate) fn file_offset(position: u64) -> io::Result<i64> {
     i64::try_from(position).map_err(|_| io::Error::from_raw_os_error(libc::EFBIG))
+}
+
+/// The `statfs` type.
+fn file_system(file: &File) -> Option<u32> {
+    fstatfs(file).ok().map(|it| it.f_type as u32)
 }
 
 fn pages_spanned(range: std::ops::Range<u64>, page_bytes: u64) -> u64 {

@@ -21,7 +21,6 @@ mod probe;
 mod ring;
 mod signal;
 mod socket;
-mod thread;
 mod time;
 mod unlinked;
 
@@ -30,13 +29,14 @@ pub use chunk::ChunkPool;
 pub use directory::{FileLock, list, list_names, make_directory, remove, space};
 pub use error::{io_error, is_shortage};
 pub use eventfd::EventFd;
-pub use file::{OpenCount, OpenFile, Residency, deferring_closes, page_start};
+pub use file::{
+    LockTable, OpenCount, OpenFile, REQUEST_BYTES, Residency, deferring_closes, page_start,
+};
 pub use operation::{Completion, Operation, OperationId};
 pub use pool::{Job, JobQueue, ThreadPool, pause};
 pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason, ignore_hangups};
 pub use socket::{Listener, Socket, SocketBuffers};
-pub use thread::voluntary_switches;
 pub use time::{monotonic_nanos, wall_nanos};
 pub use unlinked::UnlinkedFile;

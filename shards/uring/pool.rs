@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fmt;
 use std::io;
+use std::num::NonZeroUsize;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -76,6 +77,8 @@ struct State {
 struct Queue {
     running: usize,
     running_max: usize,
+    /// A temporary limit. See [`JobQueue::throttle`].
+    throttle: Option<NonZeroUsize>,
     /// Each job with the sequence that it belongs to.
     ready: VecDeque<(Option<usize>, Job)>,
     /// The later jobs of each sequence that has a ready or running one.
@@ -166,6 +169,11 @@ impl JobQueue {
         });
     }
 
+    /// Lowers the limit of running jobs until the next call. Those that run already continue.
+    pub fn throttle(&self, running_max: Option<NonZeroUsize>) {
+        self.add(|queue| queue.throttle = running_max);
+    }
+
     /// Whether the calling thread belongs to this queue's pool.
     pub fn is_own_thread(&self) -> bool {
         let is_own = |own: &Arc<Pool>| Arc::ptr_eq(own, &self.pool);
@@ -177,9 +185,9 @@ impl JobQueue {
         let queue = &mut state.queues[self.index];
         let before = queue.runnable();
         add(queue);
-        let wakes = queue.runnable() > before && state.idle_threads > 0;
+        let wakes = queue.runnable().saturating_sub(before).min(state.idle_threads);
         self.pool.unlock_and_grow(state);
-        if wakes {
+        for _ in 0..wakes {
             self.pool.has_work.notify_one();
         }
     }
@@ -314,7 +322,8 @@ impl State {
 
 impl Queue {
     fn runnable(&self) -> usize {
-        self.ready.len().min(self.running_max - self.running)
+        let limit = self.throttle.map_or(self.running_max, |it| it.get().min(self.running_max));
+        self.ready.len().min(limit.saturating_sub(self.running))
     }
 }
 
@@ -366,6 +375,19 @@ mod tests {
         drop(stalled);
         assert_eq!((17..100).map(|_| next()).max(), Some(99));
         assert_eq!(pool.0.lock().threads, 17);
+    }
+
+    #[test]
+    fn a_throttle_holds_jobs_back_until_it_is_lifted() {
+        let (pool, (log, started)) = (pool(&[4]), channel());
+        let (queue, next) = (pool.queue(0), || started.recv_timeout(TIMEOUT).unwrap());
+        let _running = [0, 1].map(|id| stall(&queue, id, &log));
+        assert_eq!(next() + next(), 1);
+        queue.throttle(NonZeroUsize::new(1));
+        let _held = [2, 3].map(|id| stall(&queue, id, &log));
+        assert_eq!(pool.0.lock().threads, 2);
+        queue.throttle(None);
+        assert_eq!(next() + next(), 5);
     }
 
     #[test]

@@ -436,6 +436,8 @@ summable! {
         blocked_logs,
         /// Time with such logs, summed over the shards.
         blocked_micros,
+        /// Time in which the disk had a lasting queue.
+        saturated_micros,
         /// Logs that wait to seal or delete a segment.
         deferred_seals,
         /// Logs that are being compacted.

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use base::Duration;
-use io_api::DiskSample;
+use io_api::{DiskSample, IoRates};
 use uring::{JobQueue, ThreadPool};
 
 use super::reclaimer::Reclaimer;
+use super::throttle::DiskThrottle;
 use crate::disk_queues::{Progress, QueueKind};
 use crate::settings::Settings;
 
@@ -33,6 +34,7 @@ pub(crate) struct Disks {
 struct Disk {
     pool: ThreadPool,
     reclaimer: Arc<Reclaimer>,
+    throttle: Arc<DiskThrottle>,
     syncs: Arc<Tally>,
     write_backs: Arc<Tally>,
 }
@@ -62,7 +64,14 @@ impl Disks {
         let disk = |_| {
             let pool = start(disk_limits(settings, shards))?;
             let reclaimer = Arc::new(Reclaimer::new(pool.queue(QueueKind::Reclaims as usize)));
-            Ok(Disk { pool, reclaimer, syncs: Arc::default(), write_backs: Arc::default() })
+            let throttle = Arc::new(DiskThrottle::new(pool.queue(QueueKind::WriteBacks as usize)));
+            Ok(Disk {
+                pool,
+                reclaimer,
+                throttle,
+                syncs: Arc::default(),
+                write_backs: Arc::default(),
+            })
         };
         Ok(Self {
             disks: (0..=settings.disks.len()).map(disk).collect::<io::Result<_>>()?,
@@ -105,11 +114,17 @@ impl Disks {
             syncs: disk.syncs.read(),
             write_backs: disk.write_backs.read(),
             pending_removal_bytes: disk.reclaimer.pending_bytes(),
+            ..disk.throttle.sample()
         })
     }
 
-    pub(crate) fn limit_removals(&self, rates: &[Option<u64>]) {
-        self.disks.iter().zip(rates).for_each(|(disk, rate)| disk.reclaimer.set_rate(*rate));
+    pub(crate) fn limit(&self, rates: &IoRates) {
+        self.disks.iter().zip(&rates.removals).for_each(|(disk, it)| disk.reclaimer.set_rate(*it));
+        self.disks.iter().zip(&rates.disks).for_each(|(disk, it)| disk.throttle.set_limits(*it));
+    }
+
+    pub(super) fn throttle(&self, disk: Option<usize>) -> &Arc<DiskThrottle> {
+        &self.disk(disk).throttle
     }
 
     pub(super) fn progress(&self) -> Arc<Progress> {

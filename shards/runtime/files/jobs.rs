@@ -59,6 +59,7 @@ impl Open {
         let handle = file.handle_or_open(|path| {
             let mut open = despite_shortages(shared, || OpenFile::open(path, self.create, count))?;
             open.set_disk(self.disk, self.close_queue.clone());
+            open.track_locks(&shared.open_files.locks);
             open.disable_readahead();
             if is_write_through {
                 open.set_write_through();
@@ -180,8 +181,9 @@ fn sync_directory(token: Token, directory: PathBuf, shared: &Shared) -> JobResul
     let done = move |result| JobResult::Outcome(token, FileOutcome::Done(result));
     match despite_shortages(shared, || File::open(&directory)) {
         Ok(open) => {
-            let sync = move |_: &Shared| {
-                done(open.sync_all().map_err(|error| sync_error("sync", &directory, &error)))
+            let sync = move |shared: &Shared| {
+                let result = shared.open_files.locks.sync_directory(&open);
+                done(result.map_err(|error| sync_error("sync", &directory, &error)))
             };
             JobResult::Then(QueueKind::Syncs, Box::new(sync))
         }

@@ -15,16 +15,19 @@ use crate::disk_queues::{DiskQueue, DiskQueues, QueueKind};
 use crate::settings::Settings;
 use crate::shared::Shared;
 
+/// The most jobs that one thread takes from a turn's batch.
+const BATCH_JOBS_MAX: usize = 64;
+
 pub(super) struct Workers {
     pub(super) queues: DiskQueues<Job>,
-    disks: Arc<Disks>,
+    pub(super) disks: Arc<Disks>,
     /// The machine of [`Settings::urgent_shard`], if it is on this core.
     urgent: Option<MachineId>,
     results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
-    /// The turn's jobs for queues of [`QueueKind::Paths`]. They are batched, because their thread
+    /// The turn's jobs for queues of [`QueueKind::Paths`] and from [`Self::submit_batched`]. Threads
     /// would otherwise wake up, preempt the core and sleep again for each short job.
-    path_jobs: Vec<(DiskQueue, uring::Job)>,
+    batched: Vec<(DiskQueue, uring::Job)>,
     inbox: Arc<Inbox>,
 }
 
@@ -51,7 +54,7 @@ impl Workers {
             urgent,
             results,
             jobs_in_flight: 0,
-            path_jobs: Vec::new(),
+            batched: Vec::new(),
             inbox: Arc::new(Inbox { sender, is_notified: AtomicBool::new(false), shared, thread }),
         }
     }
@@ -67,6 +70,14 @@ impl Workers {
     pub(super) fn submit_first(&mut self, queue: DiskQueue, job: Job, now: Instant) {
         if let Some(job) = self.queues.admit_first(queue, job, now) {
             self.start(queue, job);
+        }
+    }
+
+    /// Like [`Self::submit`], for short jobs that may run one after another.
+    pub(super) fn submit_batched(&mut self, queue: DiskQueue, job: Job, now: Instant) {
+        if let Some(job) = self.queues.admit(queue, job, now) {
+            let job = self.prepare(queue, job);
+            self.batched.push((queue, job));
         }
     }
 
@@ -92,16 +103,25 @@ impl Workers {
         Some((queue, result))
     }
 
-    /// Passes the turn's calls that take a path to the disk threads. Those of one machine on one
-    /// disk run in order.
+    /// Passes the turn's batched jobs to the disk threads.
     #[inline]
     pub(super) fn end_of_turn(&mut self) {
-        while let Some(&(queue, _)) = self.path_jobs.first() {
-            let threads = self.threads_of(queue);
-            let sequence = (self.inbox.thread << MachineId::BITS) | usize::from(queue.owner);
-            let jobs = self.path_jobs.extract_if(.., |(own, _)| *own == queue);
-            threads.submit_in_sequence(sequence, jobs.map(|(_, job)| job));
+        while let Some(&(queue, _)) = self.batched.first() {
+            self.start_batch(queue);
         }
+    }
+
+    /// The calls that take a path run in order, for each machine and disk.
+    #[inline(never)]
+    fn start_batch(&mut self, queue: DiskQueue) {
+        let threads = self.threads_of(queue);
+        let jobs = self.batched.extract_if(.., |(own, _)| *own == queue).map(|(_, job)| job);
+        if queue.kind == QueueKind::Paths {
+            let sequence = (self.inbox.thread << MachineId::BITS) | usize::from(queue.owner);
+            return threads.submit_in_sequence(sequence, jobs);
+        }
+        let batch = Vec::from_iter(jobs.take(BATCH_JOBS_MAX));
+        threads.submit(Box::new(move || batch.into_iter().for_each(|job| job())));
     }
 
     /// The queue that closes the files opened in `queue`.
@@ -124,10 +144,19 @@ impl Workers {
     }
 
     fn start(&mut self, queue: DiskQueue, job: Job) {
+        let job = self.prepare(queue, job);
+        match queue.kind {
+            QueueKind::Paths => self.batched.push((queue, job)),
+            _ => self.threads_of(queue).submit(job),
+        }
+    }
+
+    /// Makes the job return its result to this core.
+    fn prepare(&mut self, queue: DiskQueue, job: Job) -> uring::Job {
         self.jobs_in_flight += 1;
         let inbox = Arc::clone(&self.inbox);
         let tally = self.disks.tally(queue.disk, queue.kind);
-        let run = move || {
+        Box::new(move || {
             let Inbox { sender, is_notified, shared, thread } = &*inbox;
             if queue.kind == QueueKind::Reads && shared.is_terminated() {
                 return;
@@ -142,10 +171,6 @@ impl Workers {
             if !is_notified.swap(true, Ordering::AcqRel) {
                 shared.eventfd(*thread).notify();
             }
-        };
-        match queue.kind {
-            QueueKind::Paths => self.path_jobs.push((queue, Box::new(run))),
-            _ => self.threads_of(queue).submit(Box::new(run)),
-        }
+        })
     }
 }

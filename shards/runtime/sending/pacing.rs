@@ -18,6 +18,8 @@ const CHARGED_BYTES_MAX: u64 = 4 << 20;
 pub(crate) struct ColdProgress {
     missed_at: Instant,
     sent_bytes: u64,
+    /// When the limit of the disk admits the read that is postponed.
+    reserved_at: Option<Instant>,
 }
 
 impl ColdProgress {
@@ -60,19 +62,24 @@ impl ColdReadPacer {
     }
 
     /// Returns whether a connection may read from the disk now. Otherwise [`Self::next_resumed`]
-    /// returns it later.
+    /// returns it later. `reserve` is called once per read, and returns when its disk admits it.
     pub(crate) fn admit(
         &mut self,
         now: Instant,
         connection: ConnectionKey,
         progress: &mut ColdProgress,
+        reserve: impl FnOnce() -> Instant,
     ) -> bool {
         let idle = Reading { missed_at: now, turn_at: now, sample: ColdReads::default() };
         let reading = self.reading.get_or_insert(idle);
         reading.missed_at = now;
         let bytes = progress.sent_bytes.min(CHARGED_BYTES_MAX);
         let nanos = self.rate.map_or(0, |rate| bytes * 1_000_000_000 / rate);
-        let due_at = progress.missed_at + Duration::from_nanos(nanos);
+        let mut due_at = progress.missed_at + Duration::from_nanos(nanos);
+        let reserved_at = *progress.reserved_at.get_or_insert_with(reserve);
+        if now < reserved_at && now < progress.missed_at + IDLE_AFTER {
+            due_at = due_at.max(reserved_at);
+        }
         if now < due_at {
             self.postponed.set(due_at, connection);
             return false;
@@ -80,7 +87,7 @@ impl ColdReadPacer {
         reading.sample.bytes += bytes;
         // A late resumption must not lower the rate.
         let missed_at = if now < due_at + PROBE_INTERVAL { due_at } else { now };
-        *progress = ColdProgress { missed_at, sent_bytes: 0 };
+        *progress = ColdProgress { missed_at, sent_bytes: 0, reserved_at: None };
         true
     }
 
@@ -124,21 +131,31 @@ mod tests {
         for key in [0, 1].map(|owner| (owner, SocketId(Token::NONE))) {
             let mut progress = ColdProgress::default();
             progress.on_sent(usize::MAX / 2);
-            assert!(pacer.admit(at(0), key, &mut progress));
+            assert!(pacer.admit(at(0), key, &mut progress, || at(0)));
             for due in [10, 20] {
                 progress.on_sent(1_000_000);
-                assert!(!pacer.admit(at(due - 5), key, &mut progress));
+                assert!(!pacer.admit(at(due - 5), key, &mut progress, || at(0)));
                 assert_eq!([due - 1, due].map(|ms| pacer.next_resumed(at(ms))), [None, Some(key)]);
-                assert!(pacer.admit(at(due + 1), key, &mut progress));
+                assert!(pacer.admit(at(due + 1), key, &mut progress, || at(0)));
             }
         }
+    }
+
+    #[test]
+    fn a_repeated_miss_waits_for_its_disk_and_is_charged_once() {
+        let (mut pacer, mut progress) = (ColdReadPacer::default(), ColdProgress::default());
+        let key = (0, SocketId(Token::NONE));
+        assert!(pacer.admit(at(0), key, &mut progress, || at(20)));
+        assert!(!pacer.admit(at(1), key, &mut progress, || at(40)));
+        assert_eq!([39, 40].map(|ms| pacer.next_resumed(at(ms))), [None, Some(key)]);
+        assert!(pacer.admit(at(40), key, &mut progress, || at(60)));
     }
 
     #[test]
     fn late_turns_are_measured_until_the_reads_end() {
         let (mut pacer, mut progress) = (ColdReadPacer::default(), ColdProgress::default());
         progress.on_sent(7);
-        assert!(pacer.admit(at(0), (0, SocketId(Token::NONE)), &mut progress));
+        assert!(pacer.admit(at(0), (0, SocketId(Token::NONE)), &mut progress, || at(0)));
         assert_eq!(pacer.next_deadline(), Some(at(2)));
         [2, 9, 10].into_iter().for_each(|ms| pacer.on_turn(at(ms)));
         let late = ColdReads { bytes: 7, turn_delay: Duration::from_millis(5) };

@@ -2,10 +2,13 @@
 
 use base::{Duration, Instant};
 
+use super::disk_latency::DiskLatency;
+
 const WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskLoad {
+    pub(crate) latency: DiskLatency,
     window_start: Instant,
     window_bytes: u64,
     previous_rate: u64,

@@ -180,8 +180,7 @@ impl Reader {
         };
         let (now, is_scrub) = (cx.now.mono, check.reason() == CheckReason::Scrub);
         self.check = Some((key, check));
-        if is_scrub && (logs.write_back().is_full(logs[token].directory()) || logs.is_any_loading())
-        {
+        if is_scrub && (logs.is_overloaded(logs[token].directory()) || logs.is_any_loading()) {
             self.resume_at = Some(now + BUSY_BACKOFF);
             return;
         }

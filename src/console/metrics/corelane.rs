@@ -33,7 +33,8 @@ const DISK: [Definition<DiskWork>; 12] = [
     ("set_aside_files", "Files of committed records that were truncated.", |it| it.set_aside_files),
     ("set_aside_bytes", "The size of those files.", |it| it.set_aside_bytes),
 ];
-const DISK_MICROS: [Definition<DiskWork>; 3] = [
+const DISK_MICROS: [Definition<DiskWork>; 4] = [
+    ("saturated_seconds_total", "Time with a lasting queue at the disk.", |it| it.saturated_micros),
     ("write_back_seconds_total", "Time in write-backs.", |it| it.write_back_micros),
     ("sync_seconds_total", "Time in syncs.", |it| it.sync_micros),
     (

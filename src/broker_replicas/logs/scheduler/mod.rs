@@ -1,19 +1,20 @@
 //! Decides when the work of each log directory may run, and how fast (decision 0075).
 //!
-//! The one estimate of a directory's load is the rate at which all shards append to it. With more
-//! than a trickle it is *busy*, and lower priorities yield. Drivers only measure and enforce.
+//! A directory to which all shards append more than a trickle is *busy*, and lower priorities
+//! yield. They yield further if its latency shows that it is *saturated*. Drivers only measure and
+//! enforce.
 //!
 //! | Priority | Work | Rule |
 //! |---|---|---|
 //! | 1 | requested syncs, and the seals that they wait for | never delayed |
 //! | 2 | appends of in-sync followers | wait at 5/4 of the cap on dirty bytes |
 //! | 3 | appends of producers | wait at the cap |
-//! | 4 | write-back | follows the appends; pauses for an election |
+//! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
 //! | 6 | creations, recoveries | a few logs at a time |
 //! | 7 | seals, deletions | a few logs at a time; spread out while busy |
 //! | 8 | cold reads, uploads, removals | limited while busy, but faster than the appends |
-//! | 9 | the scrub | a fixed low rate; waits while producers do, and while logs load |
+//! | 9 | the scrub | a fixed low rate; waits while saturated or producers wait, and while logs load |
 
 mod election_pause;
 mod pacer;
@@ -31,6 +32,7 @@ use self::election_pause::ElectionPause;
 pub(super) use self::pacer::FileWorkPacer;
 pub(crate) use self::write_back::DirtyBudget;
 use crate::budgets::DiskBudgets;
+use crate::budgets::disk_latency::Demand;
 use crate::setup::Setup;
 
 /// Logs of one log directory that a shard creates at a time, if the node has slots for them.
@@ -41,6 +43,8 @@ const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
 /// A directory that takes fewer bytes per second has no producers to protect.
 const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
+/// Write-back is behind once less than this fraction of the shared dirty bytes is left.
+const BEHIND_DIVISOR: usize = 4;
 /// Memory is short once less than this fraction of it is free.
 const FREE_MEMORY_DIVISOR: u64 = 10;
 
@@ -63,6 +67,8 @@ struct Directory {
     write_rate: u64,
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
+    is_saturated: bool,
+    saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
 }
@@ -97,25 +103,41 @@ impl Scheduler {
     ) -> &IoRates {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let is_busy = |rate: &u64| *rate >= BUSY_RATE_MIN.get(setup.tuning).into();
+        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
         self.rates.removals.clear();
+        self.rates.disks.clear();
         for (index, it) in (0..).zip(&mut self.directories) {
             it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
             it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
-            setup.budgets.logs.disks[usize::from(index)].load.with(|load| {
+            let budgets = &setup.budgets.logs.disks[usize::from(index)];
+            let is_behind = self.write_back.is_full(index)
+                || budgets.dirty_bytes.available()
+                    < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
+            budgets.load.with(|load| {
                 it.write_rate = load.write_rate(now, self.write_back.take_appended_bytes(index));
                 it.defers_work = is_busy(&it.write_rate) && has_space(index);
+                let read_floor =
+                    is_busy(&it.write_rate).then(|| rates::disk_read_floor(it.write_rate, floor));
+                let demand = Demand { read_floor, is_behind };
+                self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
+                it.is_saturated = load.latency.is_saturated(now);
+                it.saturated_time = load.latency.saturated_time();
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
-                let rate = it.defers_work.then(|| rates::removals(it.write_rate, backlog));
+                let rate = it
+                    .defers_work
+                    .then(|| rates::removals(it.write_rate, backlog, it.is_saturated));
                 self.rates.removals.push(rate);
             });
         }
         // Cold reads and uploads compete for the cores, which serve all directories.
         let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
-        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
         self.rates.cold_reads = busy.zip(sample.cold_reads).and_then(|(write_rate, reads)| {
             rates::cold_reads(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
         });
-        self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload));
+        // A directory that is short of space may need its uploads before it can delete segments.
+        let yields = self.directories.iter().any(|it| it.is_saturated && it.defers_work)
+            && (0..self.directories.len() as u16).all(has_space);
+        self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload, yields));
         let memory = setup.budgets.logs.memory.with(|latest| {
             *latest = sample.memory.or(*latest);
             *latest
@@ -123,6 +145,12 @@ impl Scheduler {
         self.is_memory_short =
             memory.is_some_and(|it| it.usable_bytes < it.total_bytes / FREE_MEMORY_DIVISOR);
         &self.rates
+    }
+
+    /// Whether the directory's disk has a lasting queue. Under a steady overload this stays true,
+    /// so work that must finish should slow down instead of stopping.
+    pub(super) fn is_saturated(&self, directory: u16) -> bool {
+        self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
     }
 
     pub(super) fn sample(&self, directory: u16) -> DiskSample {

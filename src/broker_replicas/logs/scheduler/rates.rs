@@ -16,13 +16,31 @@ const TURN_DELAY_MAX: Duration = Duration::from_millis(3);
 /// The rate of cold reads returns to where it caused a delay after about 35 samples.
 const DECREASE: f64 = 0.6;
 const INCREASE: f64 = 1.015;
+/// On a saturated disk, removals and uploads clear their backlogs this many times more slowly.
+const SATURATED_SLOWDOWN: u64 = 4;
+/// A slow disk leaves its readers this fraction of `corelane.cold.read.min.rate`. The whole
+/// default would be half of a small cloud volume.
+const DISK_FLOOR_DIVISOR: u64 = 10;
 
-pub(super) fn removals(write_rate: u64, backlog_bytes: u64) -> u64 {
-    backlog_bytes.div_ceil(REMOVAL_SECONDS).max(write_rate * CATCH_UP_FACTOR)
+pub(super) fn removals(write_rate: u64, backlog_bytes: u64, is_saturated: bool) -> u64 {
+    let seconds = REMOVAL_SECONDS * if is_saturated { SATURATED_SLOWDOWN } else { 1 };
+    backlog_bytes.div_ceil(seconds).max(write_rate * CATCH_UP_FACTOR)
 }
 
-pub(super) fn uploads(write_rate: u64, oldest: Option<Duration>) -> Option<u64> {
+pub(super) fn uploads(
+    write_rate: u64,
+    oldest: Option<Duration>,
+    is_saturated: bool,
+) -> Option<u64> {
+    if is_saturated {
+        return Some(UPLOAD_RATE_MIN / SATURATED_SLOWDOWN + write_rate * CATCH_UP_FACTOR);
+    }
     (oldest <= Some(UPLOAD_AGE_MAX)).then_some(UPLOAD_RATE_MIN + write_rate * CATCH_UP_FACTOR)
+}
+
+/// What the readers of a directory get together, however slow its disk is. It outruns the appends.
+pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {
+    (floor / DISK_FLOOR_DIVISOR).max(write_rate + write_rate / 4)
 }
 
 /// Cold reads are harmless until the core misses its turns, so only that starts a limit.

@@ -20,6 +20,7 @@ impl Scheduler {
                 write_back_micros: it.sample.write_backs.1.as_micros() as u64,
                 syncs: it.sample.syncs.0,
                 sync_micros: it.sample.syncs.1.as_micros() as u64,
+                saturated_micros: it.saturated_time.as_micros() as u64,
                 pending_removal_bytes: it.sample.pending_removal_bytes,
                 ..DiskWork::default()
             });

@@ -90,6 +90,22 @@ fn uploads_are_limited_unless_the_node_is_idle_or_has_a_backlog() {
 }
 
 #[test]
+fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
+    let mut node = Node::new("");
+    node.sample.oldest_upload = Some(Duration::from_secs(61));
+    node.sample.disks[0].pending_removal_bytes = 6_000 * MB;
+    node.sample.disks[0].started_steps = 1;
+    let rates = node.run(10, 8 * MB);
+    assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
+    assert_eq!([rates.removals[0], rates.uploads], [50 * MB, (8 << 20) + 16 * MB].map(Some));
+    assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
+    assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
+    node.has_space = false;
+    let rates = node.run(1, 8 * MB);
+    assert_eq!([rates.removals[0], rates.uploads], [None; 2]);
+}
+
+#[test]
 fn cold_reads_settle_below_what_causes_delays_and_recover_when_those_end() {
     let mut node = Node::new("");
     let (rate, delays) = node.read(10 * MB, 600 * MB);

@@ -1,0 +1,160 @@
+//! Performs the write-backs and the readahead of one disk within the scheduler's limits, and
+//! measures their latency (decision 0075). All cores and disk threads share it.
+
+use std::io;
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use base::{Duration, Instant, Locked};
+use io_api::{DiskLimits, DiskSample};
+use uring::{JobQueue, OpenFile, REQUEST_BYTES};
+
+use crate::clock::Clock;
+
+/// The most readahead after a cache miss.
+pub(crate) const READAHEAD_BYTES: u64 = 2 << 20;
+/// The longest wait for the rate. Each connection then still reads about 2 MiB/s, which a response
+/// of 50 MiB needs to arrive within a client's default timeout.
+const READ_DELAY_MAX: Duration = Duration::from_millis(125);
+
+pub(crate) struct DiskThrottle {
+    write_backs: JobQueue,
+    running_write_backs: AtomicU64,
+    state: Locked<State>,
+}
+
+#[derive(Default)]
+struct State {
+    limits: DiskLimits,
+    sample: DiskSample,
+    /// When the reads that were admitted so far are paid for.
+    reads_paid_at: Instant,
+}
+
+impl DiskThrottle {
+    pub(super) fn new(write_backs: JobQueue) -> Self {
+        Self { write_backs, running_write_backs: 0.into(), state: Locked::default() }
+    }
+
+    /// Has only the figures of steps and readahead.
+    pub(super) fn sample(&self) -> DiskSample {
+        self.state.with(|state| state.sample)
+    }
+
+    pub(super) fn set_limits(&self, limits: DiskLimits) {
+        self.state.with(|state| state.limits = limits);
+        let jobs = limits.write_back_requests.and_then(|it| NonZeroUsize::new(it as usize));
+        self.write_backs.throttle(jobs);
+    }
+
+    /// Calls `write` for consecutive parts of `range`, until one fails. The running write-backs
+    /// divide the permitted requests equally.
+    pub(super) fn write_back(
+        &self,
+        clock: Clock,
+        Range { mut start, end }: Range<u64>,
+        mut write: impl FnMut(u64, u32) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.running_write_backs.fetch_add(1, Relaxed);
+        let mut result = Ok(());
+        while start < end && result.is_ok() {
+            let running = self.running_write_backs.load(Relaxed);
+            let next = self.state.with(|state| state.start_write_back(start..end, running));
+            let started = clock.mono();
+            result = write(start, (next - start) as u32);
+            self.state.with(|state| state.end_step(clock.mono().since(started)));
+            start = next;
+        }
+        self.running_write_backs.fetch_sub(1, Relaxed);
+        result
+    }
+
+    /// Charges one readahead to the rate, and returns when it may start.
+    pub(crate) fn reserve_read(&self, now: Instant) -> Instant {
+        self.state.with(|state| {
+            let due_at = state.reads_paid_at.clamp(now, now + READ_DELAY_MAX);
+            state.reads_paid_at = due_at + state.cost(state.window_bytes());
+            due_at
+        })
+    }
+
+    /// Follows [`Self::reserve_read`] on a disk thread, and corrects its charge.
+    pub(super) fn read_ahead(&self, clock: Clock, file: &OpenFile, needed: Range<u64>) {
+        let (window_bytes, started) = (self.state.with(|it| it.window_bytes()), clock.mono());
+        let bytes = file.read_ahead(needed, window_bytes);
+        self.state.with(|state| {
+            let paid_at = (state.reads_paid_at + state.cost(bytes)).since(Instant::ZERO);
+            state.reads_paid_at = Instant::ZERO + paid_at.saturating_sub(state.cost(window_bytes));
+            if bytes > 0 {
+                state.sample.read_bytes += bytes;
+                state.sample.started_steps += 1;
+                state.end_step(clock.mono().since(started));
+            }
+        });
+    }
+}
+
+impl State {
+    /// Returns where the step ends.
+    fn start_write_back(&mut self, left: Range<u64>, running: u64) -> u64 {
+        self.sample.started_steps += 1;
+        let Some(requests) = self.limits.write_back_requests else { return left.end };
+        let end = uring::page_start(left.start) + (requests / running).max(1) * REQUEST_BYTES;
+        self.sample.limited_steps += u64::from(end < left.end || running >= requests);
+        end.min(left.end)
+    }
+
+    fn end_step(&mut self, time: Duration) {
+        self.sample.steps = (self.sample.steps.0 + 1, self.sample.steps.1 + time);
+    }
+
+    fn window_bytes(&self) -> u64 {
+        let bytes = self.limits.readahead_bytes.unwrap_or(READAHEAD_BYTES);
+        bytes.clamp(1, READAHEAD_BYTES).next_multiple_of(REQUEST_BYTES)
+    }
+
+    fn cost(&self, bytes: u64) -> Duration {
+        Duration::from_nanos(self.limits.read_rate.map_or(0, |rate| bytes * 1_000_000_000 / rate))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn throttle(limits: DiskLimits) -> DiskThrottle {
+        let pool = uring::ThreadPool::start("test", &[1], |_| ()).unwrap();
+        let throttle = DiskThrottle::new(pool.queue(0));
+        throttle.set_limits(limits);
+        throttle
+    }
+
+    #[test]
+    fn a_write_back_takes_its_share_of_the_requests_and_ends_at_an_error() {
+        for (write_back_requests, others, fails, expected) in [
+            (None, 0, false, &[(0, 5)][..]),
+            (Some(4), 0, false, &[(0, 4), (4, 1)]),
+            (Some(4), 1, false, &[(0, 2), (2, 2), (4, 1)]),
+            (Some(4), 9, true, &[(0, 1)]),
+        ] {
+            let throttle = throttle(DiskLimits { write_back_requests, ..DiskLimits::default() });
+            throttle.running_write_backs.store(others, Relaxed);
+            let mut steps = Vec::new();
+            let result = throttle.write_back(Clock::start(), 0..5 * REQUEST_BYTES, |at, length| {
+                steps.push((at / REQUEST_BYTES, u64::from(length) / REQUEST_BYTES));
+                if fails { Err(io::Error::other("EIO")) } else { Ok(()) }
+            });
+            assert_eq!((&steps[..], result.is_err()), (expected, fails));
+            assert_eq!(throttle.sample().steps.0, steps.len() as u64);
+        }
+    }
+
+    #[test]
+    fn readers_share_the_rate_and_each_waits_for_a_bounded_time() {
+        let (read_rate, readahead_bytes) = (Some(20 * REQUEST_BYTES), Some(1));
+        let throttle = throttle(DiskLimits { read_rate, readahead_bytes, ..DiskLimits::default() });
+        let wait = |()| throttle.reserve_read(Instant::ZERO).since(Instant::ZERO).as_millis();
+        assert_eq!([(); 5].map(wait), [0, 50, 100, 125, 125]);
+    }
+}

@@ -1,0 +1,235 @@
+//! Keeps the queue of one disk short, by adapting the limits on write-back and readahead to their
+//! measured latency (decision 0075). Any shard's sample advances it, once per interval.
+
+use base::{Duration, Instant};
+use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
+
+/// The time that a step may spend in the disk's queue, or half the base latency if that is more.
+const QUEUE_DELAY: Duration = Duration::from_millis(5);
+/// A latency that lasts this long at the lowest limits is the disk's own.
+const REBASE_AFTER: Duration = Duration::from_secs(1);
+/// A lower latency moves the base by this fraction, because a device's cache can absorb a few steps.
+const BASE_DECAY_DIVISOR: u32 = 8;
+/// A disk is saturated once it has had a queue for this long, and for some time afterwards.
+const SATURATED_AFTER: Duration = Duration::from_millis(700);
+const SATURATED_FOR: Duration = Duration::from_secs(2);
+/// The range of the limit on write-back. The disk threads cannot use more.
+const REQUESTS_INITIAL: f64 = 8.0;
+const REQUESTS_MAX: f64 = 192.0;
+/// With these factors, a disk under excess demand is slow in about one of five intervals.
+const DECREASE: f64 = 0.7;
+const INCREASE: f64 = 1.1;
+/// The limit on reads does not rise beyond this multiple of their rate.
+const READ_HEADROOM: f64 = 4.0;
+/// After this time without a slow interval, a limit that is in use doubles with each.
+const CALM_AFTER: Duration = Duration::from_secs(2);
+/// After this time without reads, their limit starts again from the floor.
+const READS_IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// What the limits must leave room for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Demand {
+    /// The lowest limit on reads, in bytes per second. `None` if there is no producer to protect.
+    pub(crate) read_floor: Option<u64>,
+    /// Whether appends are about to wait for write-back, so that its throughput matters most.
+    pub(crate) is_behind: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DiskLatency {
+    sample: DiskSample,
+    sampled_at: Instant,
+    /// The latency without a queue. It stays zero on a disk that is faster than [`QUEUE_DELAY`].
+    base: Duration,
+    /// `None` until the first adjustment.
+    requests: Option<f64>,
+    read_rate: f64,
+    read_at: Instant,
+    calm_at: Instant,
+    /// For how long the disk has been slow at the lowest limits.
+    slow_at_floor: Duration,
+    /// For how long it has been slow, or has had write-backs waiting.
+    queued: Duration,
+    saturated_until: Instant,
+    saturated_time: Duration,
+    behind_until: Instant,
+}
+
+impl DiskLatency {
+    pub(crate) fn on_sample(
+        &mut self,
+        now: Instant,
+        sample: DiskSample,
+        demand: Demand,
+    ) -> DiskLimits {
+        if demand.is_behind {
+            self.behind_until = now + SATURATED_FOR;
+        }
+        let floor = demand.read_floor.unwrap_or(0) as f64;
+        // A shard that was preempted can bring an older sample.
+        if now >= self.sampled_at + BUSY_SAMPLE_INTERVAL && sample.steps >= self.sample.steps {
+            self.saturated_time += self.saturated_until.min(now).since(self.sampled_at);
+            self.adjust(now, sample, floor);
+            (self.sample, self.sampled_at) = (sample, now);
+        }
+        let read_rate = demand.read_floor.map(|_| self.read_rate.max(floor));
+        let requests = self.requests.unwrap_or(REQUESTS_INITIAL) as u64;
+        DiskLimits {
+            write_back_requests: (now >= self.behind_until).then_some(requests),
+            read_rate: read_rate.map(|it| it as u64),
+            readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
+        }
+    }
+
+    pub(crate) fn is_saturated(&self, now: Instant) -> bool {
+        now < self.saturated_until
+    }
+
+    /// Since the node's start.
+    pub(crate) fn saturated_time(&self) -> Duration {
+        self.saturated_time
+    }
+
+    fn target(&self) -> Duration {
+        self.base + QUEUE_DELAY.max(self.base / 2)
+    }
+
+    fn adjust(&mut self, now: Instant, sample: DiskSample, floor: f64) {
+        let (before, elapsed) = (self.sample, now.since(self.sampled_at));
+        let steps = (sample.steps.0 - before.steps.0) as u32;
+        let latency = sample.steps.1.saturating_sub(before.steps.1).checked_div(steps);
+        let is_stalled = steps == 0 && before.started_steps > before.steps.0;
+        let is_slow = latency > Some(self.target());
+        let is_limited = sample.limited_steps > before.limited_steps;
+        let is_waiting = is_limited && sample.started_steps > sample.steps.0;
+        // One slow step says nothing about the rest of a long interval of an idle node.
+        let observed = elapsed.min(2 * BUSY_SAMPLE_INTERVAL);
+        let has_queue = is_slow || is_stalled || is_waiting;
+        self.queued = if has_queue { self.queued + observed } else { Duration::ZERO };
+        if self.queued >= SATURATED_AFTER {
+            self.saturated_until = now + SATURATED_FOR;
+        }
+        let reached =
+            sample.read_bytes.saturating_sub(before.read_bytes) as f64 / elapsed.as_secs_f64();
+        if reached > 0.0 {
+            self.read_at = now;
+        } else if now >= self.read_at + READS_IDLE_AFTER {
+            self.read_rate = 0.0;
+        }
+        let Some(latency) = latency else { return };
+        let (requests, rate) =
+            (self.requests.unwrap_or(REQUESTS_INITIAL), self.read_rate.max(floor));
+        let is_at_floor = requests < 2.0 && (reached == 0.0 || rate <= floor && floor > 0.0);
+        self.learn_base(latency, observed, is_slow && is_at_floor && now >= self.behind_until);
+        if is_slow {
+            self.calm_at = now + CALM_AFTER;
+            self.requests = Some((requests * DECREASE).max(1.0));
+            self.read_rate = rate.min(reached.max(rate / 2.0)) * DECREASE;
+            return;
+        }
+        let increase = if now >= self.calm_at { 2.0 } else { INCREASE };
+        if is_limited {
+            self.requests = Some((requests * increase).min(REQUESTS_MAX));
+        }
+        if rate < reached * READ_HEADROOM {
+            self.read_rate = rate * increase;
+        }
+    }
+
+    /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
+    fn learn_base(&mut self, latency: Duration, observed: Duration, is_slow_at_floor: bool) {
+        self.base -= self.base.saturating_sub(latency) / BASE_DECAY_DIVISOR;
+        self.slow_at_floor =
+            if is_slow_at_floor { self.slow_at_floor + observed } else { Duration::ZERO };
+        if self.slow_at_floor >= REBASE_AFTER {
+            (self.base, self.slow_at_floor) = (latency, Duration::ZERO);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+    const BUSY: Demand = Demand { read_floor: Some(5 * MB), is_behind: false };
+
+    #[derive(Default)]
+    struct Disk {
+        latency: DiskLatency,
+        sample: DiskSample,
+        limits: DiskLimits,
+        now: Instant,
+    }
+
+    impl Disk {
+        /// One interval, in which a step takes `ms`. Several shards sample it.
+        fn step(&mut self, ms: u64, demand: Demand) {
+            self.now = self.now + BUSY_SAMPLE_INTERVAL;
+            self.sample.started_steps += 1;
+            self.sample.steps.0 += 1;
+            self.sample.steps.1 += Duration::from_millis(ms);
+            (0..3)
+                .for_each(|_| self.limits = self.latency.on_sample(self.now, self.sample, demand));
+        }
+    }
+
+    /// The mean of 100 results, after 600 to settle.
+    fn settled(step: impl FnMut() -> u64) -> u64 {
+        std::iter::repeat_with(step).take(700).collect::<Vec<_>>()[600..].iter().sum::<u64>() / 100
+    }
+
+    #[test]
+    fn write_back_keeps_a_disk_of_any_latency_in_use_without_a_long_queue() {
+        // The disk serves `parallel` requests in `ms`.
+        for (ms, parallel, expected) in [(10, 1, 1..3), (1, 4, 4..24), (40, 32, 32..50)] {
+            let mut disk = Disk::default();
+            let requests = settled(|| {
+                let requests = disk.limits.write_back_requests.unwrap_or(1);
+                disk.sample.limited_steps += 1;
+                disk.step(ms.max(ms * requests / parallel), BUSY);
+                requests
+            });
+            assert!(expected.contains(&requests), "{ms} ms: {requests}");
+        }
+    }
+
+    #[test]
+    fn readers_get_most_of_the_spare_bandwidth_and_at_least_the_floor() {
+        for (spare, expected) in [(1_000, 800..1_000), (20, 16..20), (1, 5..8)] {
+            let mut disk = Disk::default();
+            let rate = settled(|| {
+                let rate = disk.limits.read_rate.unwrap_or(0);
+                disk.sample.read_bytes += rate / 10;
+                disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, BUSY);
+                rate
+            });
+            assert!(expected.contains(&(rate / MB)), "{spare} MB/s: {rate}");
+        }
+    }
+
+    #[test]
+    fn no_limit_holds_back_write_back_that_is_behind_or_readers_of_an_idle_disk() {
+        let mut disk = Disk::default();
+        disk.step(100, Demand { read_floor: None, is_behind: true });
+        assert_eq!(disk.limits, DiskLimits::default());
+    }
+
+    #[test]
+    fn a_lasting_queue_or_a_hung_step_is_saturation_but_a_burst_is_not() {
+        let mut disk = Disk::default();
+        for (intervals, ms, expected) in
+            [(6, 50, false), (1, 1, false), (7, 50, true), (20, 1, false)]
+        {
+            (0..intervals).for_each(|_| disk.step(ms, BUSY));
+            assert_eq!(disk.latency.is_saturated(disk.now), expected, "{intervals} of {ms} ms");
+        }
+        assert_eq!(disk.latency.saturated_time(), SATURATED_FOR);
+        disk.sample.started_steps += 1;
+        for _ in 0..8 {
+            disk.now = disk.now + BUSY_SAMPLE_INTERVAL;
+            disk.latency.on_sample(disk.now, disk.sample, BUSY);
+        }
+        assert!(disk.latency.is_saturated(disk.now));
+    }
+}
