@@ -111,8 +111,7 @@ impl Scheduler {
             it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
             let budgets = &setup.budgets.logs.disks[usize::from(index)];
             let is_behind = self.write_back.is_full(index)
-                || budgets.dirty_bytes.available()
-                    < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
+                || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
             budgets.load.with(|load| {
                 it.write_rate = load.write_rate(now, self.write_back.take_appended_bytes(index));
                 it.defers_work = is_busy(&it.write_rate) && has_space(index);
