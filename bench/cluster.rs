@@ -6,6 +6,7 @@ pub(crate) use harness::Roles;
 use harness::{Layout, Link, Member, Properties, Proxy, reserve_ports};
 
 use crate::servers::{LaunchOptions, Node, Target};
+use crate::volume::Volume;
 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(5);
@@ -35,13 +36,13 @@ pub(crate) fn start(
     settings: &[(&str, &str)],
     roles: &[Roles],
 ) -> Result<Vec<Node>, String> {
-    let mut nodes = format(target, launch, settings, roles, None, None)?;
+    let mut nodes = format(target, launch, settings, roles, None, None, false)?;
     nodes.iter_mut().try_for_each(Node::spawn)?;
     Ok(nodes)
 }
 
-/// Only formats the nodes, optionally with a secured broker listener, or with this round trip
-/// between the brokers.
+/// Only formats the nodes, optionally with a secured broker listener, with this round trip between
+/// the brokers, or with a [`Volume`] for each.
 pub(crate) fn format(
     target: Target,
     launch: &LaunchOptions,
@@ -49,6 +50,7 @@ pub(crate) fn format(
     roles: &[Roles],
     secured: Option<&Secured>,
     round_trip: Option<Duration>,
+    has_volumes: bool,
 ) -> Result<Vec<Node>, String> {
     let mut layout = Layout::reserve((1..).zip(roles.iter().copied()))?;
     if let Some(secured) = secured {
@@ -56,6 +58,7 @@ pub(crate) fn format(
     }
     let prepare = |member: &Member| {
         let mut node = Node::create(target, launch, *member)?;
+        node.volume = has_volumes.then(|| Volume::attach(&mut node)).transpose()?;
         let mut properties = layout.properties(member, &node.data()).with(settings);
         node.peers = layout.members.iter().filter(|it| *it != member).map(|it| it.port).collect();
         if let Some(Secured { protocol, server, .. }) = secured {

@@ -23,6 +23,7 @@ mod statistics;
 pub mod suite;
 mod sustained;
 mod tools;
+pub mod volume;
 mod warmup;
 mod work;
 

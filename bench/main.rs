@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Topic, bare, disk, footprint, holds, suite,
+    Produce, Topic, bare, disk, footprint, holds, suite, volume,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -43,6 +43,9 @@ enum Command {
     Disk(disk::Options),
     /// Measure the memory and threads of a node with many shards and terabytes of sparse segments.
     Footprint(footprint::Options),
+    /// Serve a volume of the suite on the FUSE connection that is standard input.
+    #[command(hide = true)]
+    Volume,
     /// Measure how long large requests hold a shard.
     Holds {
         /// The partitions, groups or users in each request.
@@ -106,6 +109,7 @@ fn main() -> ExitCode {
         Command::Bare { port, data, peers } => bare::serve(&data, port, &peers),
         Command::Disk(options) => write_to_disk(&options),
         Command::Footprint(options) => footprint::run(&options, &mut |line| println!("{line}")),
+        Command::Volume => volume::serve().map_err(|error| format!("serving a volume: {error}")),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
         Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
     };

@@ -12,6 +12,7 @@ use client::Client;
 use harness::{Jvm, Member, Process, Program, Properties, Proxy, Roles, kafka};
 
 use crate::machine::on_server_core;
+use crate::volume::Volume;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(5);
@@ -56,6 +57,8 @@ pub(crate) struct Node {
     pub(crate) id: i32,
     pub(crate) address: SocketAddr,
     inner: harness::Node,
+    /// It holds the log directory, so it drops after the process.
+    pub(crate) volume: Option<Volume>,
     /// The ports of the other nodes, for the bare program.
     pub(crate) peers: Vec<u16>,
     /// It delays the traffic of the other brokers.
@@ -80,7 +83,21 @@ impl Node {
         };
         let inner = harness::Node::create(&launch.directory, member, program, Jvm::Standard)?;
         let (id, address, pinned) = (member.id, member.address(), launch.pinned);
-        Ok(Self { id, address, inner, peers: Vec::new(), proxy: None, target, pinned })
+        Ok(Self {
+            id,
+            address,
+            inner,
+            volume: None,
+            peers: Vec::new(),
+            proxy: None,
+            target,
+            pinned,
+        })
+    }
+
+    /// The path at which this process sees its log directory.
+    pub(crate) fn visible_data(&self) -> PathBuf {
+        self.volume.as_ref().map_or_else(|| self.data(), Volume::path)
     }
 
     /// Starts it without waiting: a controller does not respond until it has a quorum.

@@ -31,6 +31,7 @@ mod sustained;
 mod testbed;
 mod tiered;
 mod transactions;
+mod volumes;
 mod workloads;
 
 use std::cmp::Ordering;
@@ -61,7 +62,7 @@ const BUILDS: [&str; 4] = ["release", "dist", "pgo", "sim"];
 #[derive(Debug, clap::Parser)]
 pub struct Options {
     /// Run only these rows, `questions` (docs/benchmarks.md), `headlines` (the README's table),
-    /// `backends`, `counts`, `sustained`, `shards`, `tiered` or `soak`.
+    /// `backends`, `counts`, `sustained`, `shards`, `tiered`, `volumes` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
@@ -235,6 +236,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
         ("sustained", with_baselines(sustained)),
         ("shards", shard_jobs()),
         ("tiered", ROWS.iter().flat_map(Row::jobs).filter(|it| it.1.tiering.is_some()).collect()),
+        ("volumes", ROWS.iter().flat_map(Row::jobs).filter(|it| it.1.has_volumes).collect()),
         ("soak", vec![SOAK]),
     ];
     let mut groups: Vec<_> = rows.chain(tables).collect();

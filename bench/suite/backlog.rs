@@ -26,7 +26,7 @@ use crate::work::{Fetch, FetchFrom, FetchShape, OffsetUnit};
 const TOPIC: &str = "backlog";
 const BYTES: u64 = 2_000_000_000;
 /// The default `max.partition.fetch.bytes`.
-const FETCH_BYTES: i32 = 1 << 20;
+pub(super) const FETCH_BYTES: i32 = 1 << 20;
 const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -161,7 +161,7 @@ fn catch_up(backlog: &Backlog) -> Result<(), String> {
 }
 
 /// Removes a log's files from the page cache.
-fn evict(directory: &Path) -> Result<(), String> {
+pub(super) fn evict(directory: &Path) -> Result<(), String> {
     let evict_all = || -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();

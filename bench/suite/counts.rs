@@ -32,6 +32,7 @@ pub(super) const COUNTED: Setup = Setup {
     pinned: false,
     secure: None,
     round_trip: None,
+    has_volumes: false,
     tiering: None,
     counted_nodes: ROLES.len(),
     simulates_caches: false,

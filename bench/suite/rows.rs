@@ -13,9 +13,9 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::workloads;
 use super::{acls, backlog, balancing, compaction, election, fleet, groups, metadata, monitoring};
 use super::{native, restart, security, shards, share, soak, sustained, tiered, transactions};
+use super::{volumes, workloads};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::servers::Target;
 use crate::sustained::Figures;
@@ -180,6 +180,16 @@ pub(super) const ROWS: &[Row] = &[
         .against((UNSYNCED, CORELANE_3), "without syncs")
         .minimal(MINIMAL_SYNCED)
         .goal(AtMost(2.5)),
+    on_volumes("Limited volumes, steady writes: produce p99", VOLUME_STEADY),
+    on_volumes("Limited volumes, 400 slow partitions: disk writes", VOLUME_WIDE),
+    on_volumes("Limited volumes, 200 partitions, `flush.messages=1`: produce p99", VOLUME_SYNCED),
+    on_volumes("Limited volumes, `flush.messages=1` beside cold readers: produce p50", VOLUME_COLD),
+    on_volumes("Limited volumes, 600 MB, empty page cache: restart until in sync", VOLUME_RESTART),
+    on_volumes(
+        "Limited volumes, 600 MB, empty page cache: share that a restart reads",
+        VOLUME_RESTART.column(volumes::READ_SHARE, "%"),
+    )
+    .named("volume-restart-reads"),
     versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.1)),
     versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
@@ -374,7 +384,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("Does a lagging consumer slow producers?", COLD_REPLAY.name),
     ("Does rebuilding a replica slow producers?", CATCH_UP.name),
     ("What if many segments roll at once?", "wide-p99"),
-    ("What does syncing every record cost?", SYNCED.name),
+    ("What does syncing every record cost?", VOLUME_SYNCED.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
     ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
@@ -383,7 +393,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("How efficient are transactions?", "txn-rf3-100"),
     ("How much memory does a node start with?", MEMORY.name),
     ("How long does a failover take?", KILL.name),
-    ("How long does crash recovery take?", RESTART.name),
+    ("How long does crash recovery take?", VOLUME_RESTART.name),
     ("Does adding a broker slow producers?", REBALANCE.name),
     ("Does tiered storage slow producers?", TIERED_P99.name),
 ];
@@ -405,6 +415,7 @@ pub(super) const CORELANE_1: Setup = Setup {
     pinned: false,
     secure: None,
     round_trip: None,
+    has_volumes: false,
     tiering: None,
     counted_nodes: 0,
     simulates_caches: false,
@@ -417,6 +428,8 @@ const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELAN
 const CORELANE_ZONES: Setup =
     Setup { name: "corelane-zones", round_trip: Some(Duration::from_millis(2)), ..CORELANE_3 };
 const KAFKA_ZONES: Setup = Setup { name: "kafka-zones", target: Target::Kafka, ..CORELANE_ZONES };
+const CORELANE_VOLUMES: Setup = Setup { name: "corelane-volumes", has_volumes: true, ..CORELANE_3 };
+const KAFKA_VOLUMES: Setup = Setup { name: "kafka-volumes", has_volumes: true, ..KAFKA_3 };
 /// Its results have their own name, so that measuring them leaves the ratios to Kafka alone.
 const BESIDE_BARE: Setup = Setup { name: "corelane-beside-bare", ..CORELANE_3 };
 const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
@@ -581,6 +594,13 @@ const ZONES: Load = load("zones", "ms", native::paced);
 const SYNCED: Load = load("synced", "ms", |it| perf::p99(it, SPREAD, &[("flush.messages", "1")]));
 const MINIMAL_SYNCED: Load = load("minimal-synced", "ms", |it| sustained::synced(it, SPREAD));
 const UNSYNCED: Load = load("unsynced", "ms", |it| perf::p99(it, SPREAD, &[]));
+const VOLUME_STEADY: Load = load("volume-steady", "ms", volumes::steady);
+const VOLUME_WIDE: Load =
+    load("volume-wide", "ms", volumes::wide).column(volumes::WRITES, "writes/s");
+const VOLUME_SYNCED: Load = load("volume-synced", "ms", volumes::synced);
+const VOLUME_COLD: Load =
+    load("volume-cold", "ms", volumes::beside_cold_readers).column(volumes::P50, "ms");
+const VOLUME_RESTART: Load = last("volume-restart", "s", volumes::restart);
 const KILL: Load = last("leader-killed", "ms", |it| perf::leader_killed(it, TRICKLE));
 pub(super) const BULK: Load =
     load("bulk", "s/GB", |it| perf::cpu(it, Perf { partitions: 6, records: 600_000, ..LARGE }));
@@ -744,6 +764,10 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
 
 const fn replicated(title: &'static str, load: Load) -> Row {
     versus(title, load, CORELANE_3, KAFKA_3)
+}
+
+const fn on_volumes(title: &'static str, load: Load) -> Row {
+    versus(title, load, CORELANE_VOLUMES, KAFKA_VOLUMES)
 }
 
 const fn large_metadata(name: &'static str, title: &'static str, load: Load) -> Row {

@@ -43,6 +43,8 @@ pub(super) struct Setup {
     pub(super) secure: Option<Secure>,
     /// The time that proxies add to a round trip between brokers.
     pub(super) round_trip: Option<Duration>,
+    /// Each node has XFS on a volume with a cloud's limits. It needs root.
+    pub(super) has_volumes: bool,
     /// Enables tiered storage.
     pub(super) tiering: Option<Backend>,
     /// How many of the first nodes run under Callgrind.
@@ -97,6 +99,7 @@ impl Testbed {
             setup.nodes,
             secured.as_ref(),
             setup.round_trip,
+            setup.has_volumes,
         )?;
         nodes[..setup.counted_nodes]
             .iter_mut()
@@ -249,7 +252,7 @@ impl Testbed {
 pub(super) fn log_bytes(nodes: &[Node], topic: &str) -> u64 {
     let list = |path| fs::read_dir(path).into_iter().flatten().flatten();
     let prefix = format!("{topic}-");
-    let logs = nodes.iter().flat_map(|node| list(node.data()));
+    let logs = nodes.iter().flat_map(|node| list(node.visible_data()));
     let logs = logs.filter(|log| log.file_name().to_string_lossy().starts_with(&prefix));
     let files = logs.flat_map(|log| list(log.path())).flat_map(|file| file.metadata());
     files.map(|file| file.len().min(file.blocks() * 512)).sum()
