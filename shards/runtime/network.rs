@@ -776,12 +776,8 @@ impl Network {
         }
         let (counters, now) = (&*self.counters, ctx.now);
         let mut budget = SendBudget { file_bytes, sent_bytes: 0, counters, now };
-        let result = connection.queue.send(
-            &connection.socket,
-            &mut connection.transport,
-            &mut self.scratch,
-            &mut budget,
-        );
+        let Connection { queue, transport, .. } = connection;
+        let result = queue.send(&connection.socket, transport, &mut self.scratch, &mut budget);
         let used = file_bytes - budget.file_bytes;
         connection.cold.on_sent(used);
         if budget.sent_bytes > 0 {

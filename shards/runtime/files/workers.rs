@@ -25,7 +25,7 @@ pub(super) struct Workers {
     urgent: Option<MachineId>,
     results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
-    /// The turn's jobs for queues of [`QueueKind::Paths`] and from [`Self::submit_batched`]. Threads
+    /// The turn's jobs for [`QueueKind::Paths`] and from [`Self::submit_batched`]. Threads
     /// would otherwise wake up, preempt the core and sleep again for each short job.
     batched: Vec<(DiskQueue, uring::Job)>,
     inbox: Arc<Inbox>,

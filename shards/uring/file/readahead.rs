@@ -22,8 +22,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_micros(100);
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl OpenFile {
-    /// Caches `needed`, and about `window_bytes` from its first missing part on. Waits for the disk,
-    /// and returns the number of requested bytes. Errors are left to the read that follows.
+    /// Caches `needed`, and about `window_bytes` from its first missing part on. Waits for the
+    /// disk, and returns the number of requested bytes. Errors are left to the read that follows.
     pub fn read_ahead(&self, needed: Range<u64>, window_bytes: u64) -> u64 {
         let is_missing =
             |it: &Range<u64>| self.residency(it.start, it.end - it.start) == Residency::Cold;

@@ -8,7 +8,7 @@ use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
 const QUEUE_DELAY: Duration = Duration::from_millis(5);
 /// A latency that lasts this long at the lowest limits is the disk's own.
 const REBASE_AFTER: Duration = Duration::from_secs(1);
-/// A lower latency moves the base by this fraction, because a device's cache can absorb a few steps.
+/// A lower latency moves the base by this fraction, because a disk's cache can absorb a few steps.
 const BASE_DECAY_DIVISOR: u32 = 8;
 /// A disk is saturated once it has had a queue for this long, and for some time afterwards.
 const SATURATED_AFTER: Duration = Duration::from_millis(700);

@@ -14,7 +14,7 @@
 //! | 6 | creations, recoveries | a few logs at a time |
 //! | 7 | seals, deletions | a few logs at a time; spread out while busy |
 //! | 8 | cold reads, uploads, removals | limited while busy, but faster than the appends |
-//! | 9 | the scrub | a fixed low rate; waits while saturated or producers wait, and while logs load |
+//! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
 
 mod election_pause;
 mod pacer;
