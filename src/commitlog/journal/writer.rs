@@ -21,6 +21,8 @@ const BLOCK_BYTES_MAX: u64 = 16 << 20;
 /// The file grows ahead of its blocks, by its own length and at most by this. A sync that only
 /// overwrites needs no update of the file system's metadata.
 const GROWTH_BYTES_MAX: u64 = 512 << 10;
+/// From this size of a block on, that update costs less than writing its space twice.
+const LARGE_BLOCK_BYTES: u64 = 48 << 10;
 
 /// Routes the outcome of a journal's effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +175,8 @@ impl Journal {
         let (block, position) = (std::mem::take(&mut self.block), self.head - self.lap_start);
         let (end, mut parts) = (self.capacity.min(position + block.len() as u64), block.finish());
         if end > self.length {
-            self.length = self.capacity.min(end + self.length.min(GROWTH_BYTES_MAX));
+            let ahead = if end - position < LARGE_BLOCK_BYTES { GROWTH_BYTES_MAX } else { 0 };
+            self.length = self.capacity.min(end + self.length.min(ahead));
             parts.extend((self.length > end).then(|| vec![0; (self.length - end) as usize].into()));
         }
         self.head = self.lap_start + end;
@@ -253,6 +256,16 @@ mod tests {
         let mut block = journal.new_block();
         assert!(block.push(JournalEntry { marker: MarkerId(1), position: 0, bytes }));
         block
+    }
+
+    #[test]
+    fn only_small_blocks_are_followed_by_zeros() {
+        let mut journal = Journal::new(Path::new("data"), 64 << 20);
+        for (bytes, zeros) in [(600_000, 0), (50_000, 0), (100, GROWTH_BYTES_MAX)] {
+            assert!(journal.add(block_of(&journal, &vec![0; bytes])) && journal.write().is_some());
+            journal.is_busy = false;
+            assert_eq!(journal.length - journal.head, zeros);
+        }
     }
 
     #[test]
