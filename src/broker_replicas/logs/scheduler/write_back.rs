@@ -21,8 +21,9 @@ const STEP_BYTES_MAX: u64 = 4 << 20;
 const RUN_BYTES: u64 = 1 << 20;
 /// A slower log is written back at most this often.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Fewer dirty bytes are not worth a request to the disk, unless the cap holds few such runs.
-const RUN_BYTES_MIN: u64 = 32 << 10;
+/// Fewer dirty bytes are not worth a request to the disk, unless the cap holds few such runs. A
+/// cloud volume counts up to twice this size as one operation.
+const RUN_BYTES_MIN: u64 = 128 << 10;
 /// A follower that catches up waits at this many dirty bytes, long before producers would.
 const CATCH_UP_BYTES_MAX: u64 = 4 << 20;
 const RUNS_PER_CAP_MIN: u64 = 1024;
@@ -134,6 +135,17 @@ struct Account {
     is_due: bool,
     /// When less than [`RUN_BYTES`] may be written back again.
     next_at: Instant,
+    /// The dirty bytes that this takes. Zero until the log has had any.
+    run_bytes: u64,
+}
+
+/// Logs with equal traffic would all be due at once, so the first run of each has another size.
+#[cold]
+fn first_run_bytes(log: Token, run_bytes: u64) -> u64 {
+    /// Its multiples are spread evenly over 16 bits.
+    const GOLDEN_RATIO: u16 = 40_503;
+    let fraction = u64::from((log.index() as u16).wrapping_mul(GOLDEN_RATIO));
+    run_bytes.div_ceil(4) + ((run_bytes * fraction) >> u16::BITS)
 }
 
 impl DirtyBudget {
@@ -232,8 +244,10 @@ impl DirtyBudget {
         }
         if bytes > 0 && !std::mem::replace(&mut account.is_listed, true) {
             disk.dirty.push_back(log);
+            account.run_bytes = first_run_bytes(log, self.run_bytes_min);
         }
-        if bytes >= self.run_bytes_min
+        if bytes >= account.run_bytes
+            && bytes > 0
             && (bytes >= RUN_BYTES || account.next_at <= self.now)
             && !is_in_flight
             && !std::mem::replace(&mut account.is_due, true)
@@ -273,7 +287,7 @@ impl DirtyBudget {
                 let Some(account) = self.accounts.get_mut(log) else { continue };
                 *(if is_urgent { &mut account.is_listed } else { &mut account.is_due }) = false;
                 if start(log) {
-                    account.next_at = now + INTERVAL;
+                    (account.next_at, account.run_bytes) = (now + INTERVAL, self.run_bytes_min);
                     disk.in_flight.insert(log);
                 }
             }
@@ -365,25 +379,29 @@ mod tests {
     }
 
     #[test]
-    fn dirty_bytes_stay_below_half_a_second_of_appends_with_few_requests() {
+    fn few_and_evenly_spread_requests_keep_the_dirty_bytes_low() {
         for (logs, bytes_per_s) in [(12, 25_000_000), (600, 25_000_000), (12, 400_000_000)] {
             let (mut disks, mut dirty) = (single(2 << 30), vec![0; logs]);
             let (mut requests, mut dirty_sum) = (0, 0);
             // Ten seconds, in which a write-back takes no time.
             for tick in 0..1000 {
                 let now = Instant::ZERO + Duration::from_millis(10 * tick);
+                let before = requests;
                 for index in 0..logs {
                     dirty[index] += bytes_per_s / 100 / logs as u64;
                     disks.update(0, log(index as u64), dirty[index], false);
                     for index in started(&mut disks, now) {
-                        assert!(dirty[index] >= RUN_BYTES_MIN);
+                        assert!(dirty[index] >= RUN_BYTES_MIN / 4);
                         (dirty[index], requests) = (0, requests + 1);
                         disks.update(0, log(index as u64), 0, false);
                     }
                 }
+                assert!(requests - before <= 12, "{logs} logs: {} at once", requests - before);
                 dirty_sum += dirty.iter().sum::<u64>();
             }
-            assert!(dirty_sum / 1000 < bytes_per_s / 2, "{logs} logs: {}", dirty_sum / 1000);
+            let dirty_max = bytes_per_s.max(logs as u64 * RUN_BYTES_MIN) / 2;
+            assert!(dirty_sum / 1000 < dirty_max, "{logs} logs: {}", dirty_sum / 1000);
+            assert!(requests <= 10 * bytes_per_s / RUN_BYTES_MIN, "{requests}");
             assert!(requests <= 10 * (2 * logs as u64 + bytes_per_s / RUN_BYTES), "{requests}");
         }
     }
