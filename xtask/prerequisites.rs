@@ -121,6 +121,9 @@ pub const FURTHER: &[Prerequisite] = &[
         ["dpkg-dev systemd", "dpkg-dev systemd"],
         || have_versions(&["dpkg-shlibdeps", "systemd-analyze"]),
     ),
+    Prerequisite::packages("the tools of XFS and ext4", ["xfsprogs e2fsprogs"; 2], || {
+        ["/sbin/mkfs.xfs", "/sbin/mkfs.ext4"].iter().all(|it| Path::new(it).exists())
+    }),
     Prerequisite::packages("Valgrind", ["valgrind", "valgrind"], || have_versions(&["valgrind"])),
     Prerequisite::packages("Prometheus", ["prometheus", "prometheus"], || {
         have_versions(&["prometheus", "promtool"])

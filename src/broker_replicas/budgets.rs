@@ -1,6 +1,7 @@
 //! The budgets of a node, which its data shards share. `docs/contributing/resources.md` lists them.
 
 pub(crate) mod disk_latency;
+mod checkpoint_turns;
 mod disk_load;
 mod kafka_followers;
 mod logs;

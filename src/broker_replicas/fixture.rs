@@ -177,8 +177,12 @@ fn setup(settings: &str) -> Setup {
          listeners=PLAINTEXT://127.0.0.1:9092\ncontroller.quorum.voters=9@127.0.0.1:9093\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n{settings}"
     );
-    let directory =
-        |(path, id): (&str, Uuid)| LogDirectorySetup { path: path.into(), id, offline: None };
+    let directory = |(path, id): (&str, Uuid)| LogDirectorySetup {
+        path: path.into(),
+        id,
+        offline: None,
+        is_xfs: false,
+    };
     let config = BrokerConfig::parse(text.as_bytes()).expect("a valid config");
     let budgets = Budgets::new(Resources {
         config: &config,

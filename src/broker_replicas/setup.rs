@@ -19,6 +19,8 @@ pub struct LogDirectorySetup {
     pub id: Uuid,
     /// The error if it was unreadable at startup. Its id is then `DirectoryId.LOST`.
     pub offline: Option<String>,
+    /// Whether it is on XFS, which reserves space behind growing files and reports it as used.
+    pub is_xfs: bool,
 }
 
 /// The fixed parameters of a data shard.

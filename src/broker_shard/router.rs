@@ -395,6 +395,9 @@ impl Router {
                     self.log_dir_manager.collect_positions(cx, task == Task::Checkpoint);
                 }
                 Task::Checkpoint | Task::HighWatermarkCheckpoint => {}
+                Task::SegmentCheckpoints => {
+                    self.replicas.log_manager_mut().plan_segment_checkpoints(cx.now.mono)
+                }
                 Task::CacheRelease => self.replicas.log_manager_mut().release_caches(cx.setup),
                 Task::Retention | Task::UrgentRetention => {
                     self.replicas.log_manager_mut().apply_retention()

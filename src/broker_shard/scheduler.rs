@@ -13,6 +13,7 @@ pub(crate) enum Task {
     Checkpoint,
     /// A more frequent checkpoint of the shards that have replicated partitions or cleaned logs.
     HighWatermarkCheckpoint,
+    SegmentCheckpoints,
     CacheRelease,
     Retention,
     /// A more frequent retention check while a log directory is full.
@@ -41,7 +42,7 @@ impl PeriodicTasks {
     pub(crate) fn start(&mut self, now: Instant, config: &BrokerConfig, is_primary: bool) {
         use Task::*;
         let settings = &config.simple;
-        let tasks = [ProducerExpiration, Cleaning, IsrShrink, CacheRelease];
+        let tasks = [ProducerExpiration, Cleaning, IsrShrink, CacheRelease, SegmentCheckpoints];
         for task in is_primary.then_some(Checkpoint).into_iter().chain(tasks) {
             self.reschedule(now, settings, task);
         }
@@ -106,6 +107,10 @@ impl PeriodicTasks {
                 };
                 return;
             }
+            Task::SegmentCheckpoints => match settings.corelane_segment_checkpoint_interval_ms {
+                0 => return,
+                interval_ms => interval_ms.into(),
+            },
             Task::CacheRelease => CACHE_RELEASE_INTERVAL_MS,
             Task::UrgentRetention => {
                 self.has_urgent_retention = self.is_disk_full;
@@ -162,6 +167,7 @@ mod tests {
         for (task, count) in [
             (Task::Checkpoint, 10),
             (Task::HighWatermarkCheckpoint, 110),
+            (Task::SegmentCheckpoints, 120),
             (Task::CacheRelease, 20),
             (Task::Retention, 2),
             (Task::Cleaning, 40),

@@ -1,7 +1,7 @@
 //! Appends to the `.txnindex` of the active segment.
 //!
-//! An entry follows the write of its marker, so a rollback never has to remove one. It is not
-//! synced: recovery rebuilds the file, and sealing rewrites it.
+//! An entry follows the write of its marker, so a rollback never has to remove one. Only a
+//! segment checkpoint syncs it: recovery rebuilds later entries, and sealing rewrites the file.
 
 use base::Offset;
 use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
@@ -44,10 +44,15 @@ impl AbortedWriter {
         self.in_flight.is_some()
     }
 
+    /// The entries in the file of the active segment, which begins at `base`.
+    pub(crate) fn entries_of(&self, base: Offset) -> usize {
+        if self.indexed.0 == base { self.indexed.1 } else { 0 }
+    }
+
     /// Writes the entries of the written abort markers that the file lacks.
     pub(crate) fn write(&mut self, segments: &mut Segments, all: &Aborted, out: &mut LogEffects) {
         let base = segments.active().base;
-        let indexed = if self.indexed.0 == base { self.indexed.1 } else { 0 };
+        let indexed = self.entries_of(base);
         let due = all.between(base, segments.written_end());
         if due.len() <= indexed || self.is_in_flight() {
             return;

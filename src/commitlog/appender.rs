@@ -6,10 +6,11 @@
 mod preallocation;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use base::{Duration, Now, Offset};
 use bytes::Bytes;
-use io_api::{FileEffect, Tunable};
+use io_api::{FileEffect, FileRef, Tunable};
 use records::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::index::EntryCounts;
@@ -17,7 +18,7 @@ use crate::segments::{Savepoint, Segments};
 use crate::step::{LogEffects, LogStep, Step};
 use crate::tail::{TAIL_BATCH_BYTES_MAX, Tail};
 
-use preallocation::Preallocation;
+use preallocation::{Preallocation, Speculation};
 
 /// With this many unwritten bytes, a log returns [`crate::AppendError::Busy`].
 pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
@@ -94,6 +95,7 @@ pub(crate) struct Appender {
     creating: u32,
     preallocation: Preallocation,
     is_preallocation_disabled: bool,
+    speculation: Speculation,
 }
 
 /// Consecutive batches of one segment.
@@ -117,8 +119,8 @@ enum Rollback {
 impl Appender {
     /// Forgets all writes, after a failure or a reload.
     pub(crate) fn reset(&mut self) {
-        let is_preallocation_disabled = self.is_preallocation_disabled;
-        *self = Self { is_preallocation_disabled, ..Self::default() };
+        let Self { is_preallocation_disabled, speculation, .. } = *self;
+        *self = Self { is_preallocation_disabled, speculation, ..Self::default() };
     }
 
     pub(crate) fn unwritten_bytes(&self) -> usize {
@@ -232,8 +234,13 @@ impl Appender {
         if !self.is_preallocation_disabled
             && let Some(reserved) = self.preallocation.reserve(end, segment_bytes)
         {
-            let (token, length) = (LogStep(Step::Allocate), reserved - position);
-            out.push(FileEffect::Allocate { token, file: file.clone(), position, length });
+            allocate(&file, position..reserved, false, out);
+        } else if self.speculation == Speculation::Prevented
+            && segments.is_active(index)
+            && let Some((reserved, trims)) =
+                self.preallocation.reserve_small(end, segments.tuning())
+        {
+            allocate(&file, position..reserved, trims, out);
         }
         let parts = std::mem::take(&mut write.parts);
         out.push(FileEffect::Write { token: LogStep(Step::Write), file, position, parts });
@@ -317,6 +324,14 @@ impl Appender {
 
     pub(crate) fn set_may_preallocate(&mut self, may_preallocate: bool) {
         self.is_preallocation_disabled = !may_preallocate;
+        if !may_preallocate && self.speculation == Speculation::Allowed {
+            self.speculation = Speculation::Prevented;
+            self.preallocation.assume_allocated();
+        }
+    }
+
+    pub(crate) fn expect_speculation(&mut self) {
+        self.speculation = Speculation::Allowed;
     }
 
     /// Preallocation is only an optimization: the write reports a full disk by itself.
@@ -344,6 +359,15 @@ impl Appender {
 fn create_files(segments: &mut Segments, index: usize, out: &mut LogEffects) -> u32 {
     let (segment, directory) = segments.edit(index);
     segment.create_files(directory, LogStep(Step::CreateSegment), out)
+}
+
+/// Reserves a range that begins at the end of the file. With `trims`, nothing beyond it stays.
+#[cold]
+fn allocate(file: &FileRef, range: Range<u64>, trims: bool, out: &mut LogEffects) {
+    let (token, position) = (LogStep(Step::Allocate), range.start);
+    out.extend(trims.then(|| FileEffect::Truncate { token, file: file.clone(), length: position }));
+    let length = range.end - position;
+    out.push(FileEffect::Allocate { token, file: file.clone(), position, length });
 }
 
 fn trim_active(segments: &Segments, step: Step, out: &mut LogEffects) {

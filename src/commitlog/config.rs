@@ -20,8 +20,7 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
     pub file_delete_delay: Duration,
-    /// Whether records are promised to survive a power loss. Recovery then bypasses the page cache,
-    /// which can hold the pages of a failed sync.
+    /// Whether records are promised to survive a power loss.
     pub is_durable: bool,
     /// `retention.ms`; `None` is unlimited.
     pub retention_ms: Option<i64>,

@@ -1,6 +1,7 @@
 //! The two sparse indexes of a segment, and their file formats (`OffsetIndex`, `TimeIndex`).
 
 use base::Offset;
+use base::wire::{DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use records::{BatchHeader, NO_TIMESTAMP};
 
@@ -259,6 +260,45 @@ impl SegmentIndex {
     /// The largest timestamp so far, or −1.
     pub(crate) fn largest_timestamp(&self) -> i64 {
         self.state.largest.map_or(NO_TIMESTAMP, |entry| entry.timestamp)
+    }
+}
+
+/// The form in a segment checkpoint.
+impl SegmentIndex {
+    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u32(self.stored.offsets);
+        bytes.put_u32(self.stored.times);
+        bytes.put_u32(self.state.bytes_since_entry as u32);
+        bytes.put_i64(self.largest_timestamp());
+        bytes.put_u32(self.state.largest.map_or(0, |it| it.relative_offset));
+        for IndexPart { content, .. } in self.parts(self.entries()) {
+            bytes.put_u32(content.len() as u32);
+            bytes.put(content);
+        }
+    }
+
+    /// `None` if no index can have these entries.
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Option<Self>, DecodeError> {
+        let stored = EntryCounts { offsets: reader.u32()?, times: reader.u32()? };
+        let bytes_since_entry = reader.u32()?.into();
+        let largest = TimeEntry { timestamp: reader.i64()?, relative_offset: reader.u32()? };
+        let largest = Some(largest).filter(|it| it.timestamp > NO_TIMESTAMP);
+        let mut part = || reader.u32().and_then(|length| reader.take(length as usize));
+        let offsets = Vec::from_iter(part()?.as_chunks().0.iter().map(|it| OffsetEntry::read(*it)));
+        let times = Vec::from_iter(part()?.as_chunks().0.iter().map(|it| TimeEntry::read(*it)));
+        let total = |stored: u32, count: usize| {
+            stored.checked_add(count as u32).filter(|_| stored == 0 || count > 0)
+        };
+        let totals = total(stored.offsets, offsets.len()).zip(total(stored.times, times.len()));
+        Ok(totals.map(|totals| {
+            let entries = EntryCounts { offsets: totals.0, times: totals.1 };
+            Self {
+                stored,
+                offsets,
+                times,
+                state: IndexState { entries, bytes_since_entry, largest },
+            }
+        }))
     }
 }
 

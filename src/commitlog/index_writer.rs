@@ -1,7 +1,7 @@
 //! Appends to the `.index` and `.timeindex` of the active segment (decision 0063).
 //!
-//! An entry follows the write of its batch, so a rollback never has to remove one. It is not
-//! synced: recovery rebuilds the files of every unsealed segment, and sealing completes them.
+//! An entry follows the write of its batch, so a rollback never has to remove one. Only a
+//! segment checkpoint syncs it: recovery rebuilds later entries, and sealing completes the files.
 
 use std::path::Path;
 

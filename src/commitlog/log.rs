@@ -5,6 +5,7 @@
 
 mod append;
 mod caches;
+mod checkpoints;
 mod checks;
 mod future_replica;
 mod group_commit;
@@ -36,6 +37,7 @@ use crate::recovery::Recovery;
 use crate::restart::RestartPoint;
 use crate::sealer::Sealer;
 use crate::searcher::Searcher;
+use crate::segment_checkpoint::CheckpointWriter;
 use crate::segments::{Segments, total_bytes};
 use crate::step::{LogEffects, LogEvent, LogStep, RETRY_BACKOFF, Step};
 use crate::syncer::Syncer;
@@ -80,6 +82,7 @@ pub struct Log {
     aborted: Aborted,
     aborted_writer: AbortedWriter,
     index_writer: IndexWriter,
+    checkpoints: CheckpointWriter,
     tail: Tail,
     cache_allowance: CacheAllowance,
     searcher: Searcher,
@@ -152,6 +155,7 @@ impl Log {
             aborted: Aborted::default(),
             aborted_writer: AbortedWriter::default(),
             index_writer: IndexWriter::default(),
+            checkpoints: CheckpointWriter::default(),
             tail: Tail::default(),
             cache_allowance: CacheAllowance::new(None, tuning),
             searcher: Searcher::new(tuning),
@@ -201,6 +205,8 @@ impl Log {
             Step::Snapshot(base) => self.on_snapshot(now, base, outcome.done(), out, events),
             Step::Index => self.on_index_written(outcome.done(), out),
             Step::TransactionIndex(base) => self.on_aborted_written(now, base, outcome.done(), out),
+            Step::Checkpoint => self.on_checkpoint_step(now, outcome.done(), out),
+            Step::CheckpointIndex => self.on_index_synced(now, outcome.done(), out),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out),
             Step::Search(token) => {
                 let read = self.check_search_read(token, outcome.read());
@@ -262,6 +268,7 @@ impl Log {
             Some(Operation::Renaming(rename)) => rename.start(&self.segments, &self.deleter, out),
             Some(Operation::Draining(_)) => {
                 self.invalidate_entries(self.segments.active().base, out);
+                self.checkpoints.remove_obsolete(&self.segments, out);
             }
             None => {}
         }
@@ -285,6 +292,7 @@ impl Log {
         self.epochs.abandon();
         self.aborted_writer = AbortedWriter::default();
         self.index_writer = IndexWriter::default();
+        self.checkpoints = CheckpointWriter::default();
         self.tail.clear();
         self.searcher = Searcher::new(self.segments.tuning());
         self.uploads = UploadLoader::default();

@@ -12,8 +12,9 @@ mod transactions;
 
 use std::collections::VecDeque;
 
+use base::wire::{DecodeError, Reader};
 use base::{Map, Offset, ProducerId};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use records::BatchHeader;
 
 use crate::aborted::AbortedTransaction;
@@ -88,14 +89,44 @@ impl Producers {
         for state in states {
             producers.entries.insert(state.producer_id, Entry::of(&state));
         }
-        for (id, entry) in &producers.entries {
-            if let Some(begun) = entry.transaction_start() {
-                producers.transactions.restore(begun, *id);
-            }
-        }
+        producers.restore_transactions();
         producers.expire(now_ms, expiration_ms);
         producers.make_room();
         producers
+    }
+
+    /// The form in a segment checkpoint. Unlike a snapshot, it has every cached batch, and the
+    /// transactions whose markers are not replicated.
+    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
+        self.transactions.encode_ended(bytes);
+        bytes.put_u32(self.entries.len() as u32);
+        for (id, entry) in &self.entries {
+            bytes.put_i64(id.0);
+            entry.encode(bytes);
+        }
+    }
+
+    /// Reads the state inside the segment at `base`.
+    pub(crate) fn decode(reader: &mut Reader, base: Offset) -> Result<Self, DecodeError> {
+        let transactions = Transactions::decode_ended(reader)?;
+        let mut producers = Self { transactions, ..Self::empty(base) };
+        for _ in 0..reader.u32()? {
+            producers.entries.insert(ProducerId(reader.i64()?), Entry::decode(reader)?);
+        }
+        producers.restore_transactions();
+        Ok(producers)
+    }
+
+    fn restore_transactions(&mut self) {
+        for (id, entry) in &self.entries {
+            if let Some(begun) = entry.transaction_start() {
+                self.transactions.restore(begun, *id);
+            }
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
     }
 
     /// Validates a client's batch. Returns the earlier batch if it is a duplicate.

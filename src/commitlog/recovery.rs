@@ -1,10 +1,11 @@
 //! Creates a log's files, or loads and repairs those of an earlier run (`LogLoader`).
 //!
-//! A segment is either loaded, or recovered: every batch is validated and the indexes are rebuilt.
-//! The log ends at the first invalid byte, and later segments are deleted. Those deletions, and the
-//! records above the recovery point, are synced before the log opens.
+//! A segment is either loaded, or recovered: every batch after its checkpoint is validated, and the
+//! indexes are rebuilt. The log ends at the first invalid byte, and later segments are deleted.
+//! Those deletions, and the records above the recovery point, are synced before the log opens.
 //! `docs/contributing/log_recovery.md` lists the cases.
 
+mod checkpoints;
 mod completion;
 mod discarded;
 mod epoch_flips;
@@ -48,6 +49,8 @@ use crate::segment::{Segment, SegmentFiles};
 use crate::set_aside::{SetAsideFiles, Transfer};
 use crate::step::{LogStep, Step};
 
+use crate::segment_checkpoint::CheckpointName;
+use checkpoints::{CheckpointStage, FoundCheckpoints};
 use epoch_flips::EpochFlips;
 use indexes::IndexStage;
 use producers::{ProducersStage, Resume};
@@ -85,6 +88,7 @@ pub(crate) struct Recovered {
     pub(crate) deleted_files: Vec<FileRef>,
     /// The segments that must be checked for a gap after them.
     pub(crate) unchecked_ends: SortedSet<Offset>,
+    pub(crate) checkpoints: Vec<CheckpointName>,
     pub(crate) cases: Cases,
 }
 
@@ -125,6 +129,7 @@ pub(crate) struct Recovery {
     epochs_changed: bool,
     flips: EpochFlips,
     rebuild: Rebuild,
+    checkpoints: FoundCheckpoints,
     segments: Vec<Segment>,
     last: Last,
     /// After a crash, the segments from this base offset on are recovered.
@@ -170,6 +175,7 @@ enum Stage {
     ReadingEpochs,
     ReadingMetadata,
     WritingMetadata(AtomicFile),
+    Checkpoint(CheckpointStage),
     Producers(ProducersStage),
     Restarting(RestartStage),
     LoadingAborted(SegmentFiles),
@@ -301,6 +307,7 @@ impl Recovery {
             epochs_changed: false,
             flips: EpochFlips::default(),
             rebuild: Rebuild::default(),
+            checkpoints: FoundCheckpoints::default(),
             segments: Vec::new(),
             last: Last::default(),
             recovers_from: Offset(0),
@@ -398,6 +405,7 @@ impl Recovery {
                 return self.continue_walk(now, walk, out);
             }
             Stage::CheckingGap(walk) => return self.on_time_index(now, walk, outcome.read(), out),
+            Stage::Checkpoint(stage) => return self.on_checkpoint(now, stage, outcome, out),
             Stage::Producers(stage) => return self.on_producers(now, stage, outcome, out),
             Stage::Restarting(stage) => return self.on_restart(now, stage, outcome, out),
             stage => return self.on_end(now, stage, outcome, out),
@@ -533,6 +541,9 @@ impl Recovery {
             return Ok(Progress::Pending);
         }
         while let Some(files) = self.waiting.pop_front() {
+            if let Some(walk) = self.resumed_walk(&files) {
+                return self.continue_walk(now, walk, out);
+            }
             let unchecked = !self.found.clean_shutdown && files.base >= self.recovers_from;
             if unchecked || files.index_bytes.is_none() {
                 let case = if unchecked { Case::Unflushed } else { Case::IndexMissing };
@@ -548,6 +559,7 @@ impl Recovery {
             }
             if self.waiting.is_empty() && self.is_reload() {
                 // Its indexes may refer to truncated batches.
+                self.checkpoints.invalidate_above(files.base);
                 return self.load_end(now, files, SegmentIndex::default(), out);
             }
             if self.waiting.is_empty() {
@@ -622,6 +634,7 @@ impl Recovery {
     /// A walk that checks a segment from its start.
     fn recovering(&mut self, files: SegmentFiles) -> Box<Walk> {
         self.rebuild.recovers(files.base, self.found.log_start_offset);
+        self.checkpoints.invalidate_above(files.base);
         self.recovered.push(files.base);
         let scanner = Scanner::checking(0, files.log_bytes, self.params.config.tuning);
         self.walk(files, scanner, SegmentIndex::default(), true)
@@ -640,7 +653,7 @@ impl Recovery {
         let entry = entry.filter(|it| u64::from(it.position) == scanner.position());
         Box::new(Walk {
             indexed: entry.map(|it| files.base.plus(it.relative_offset.into())),
-            uncached: (recovers && self.params.config.is_durable).then(|| FileRef::uncached(&path)),
+            uncached: recovers.then(|| FileRef::uncached(&path)),
             log: FileRef::new(path),
             end: files.base,
             jump: None,
@@ -667,6 +680,9 @@ impl Recovery {
         mut walk: Box<Walk>,
         out: &mut Out,
     ) -> IoResult<Progress> {
+        if self.checkpoints.has_stale() {
+            return self.remove_stale_before(walk, out);
+        }
         if self.correct_epoch(out) {
             return Ok(Progress::Pending);
         }

@@ -34,6 +34,10 @@ cases! {
     EpochsAboveEnd = "epochs-above-end",
     /// No `partition.metadata`.
     MetadataMissing = "metadata-missing",
+    /// A segment checkpoint that is torn, or whose leader epochs must be restored.
+    CheckpointUnusable = "checkpoint-unusable",
+    /// A segment checkpoint that describes other files than those beside it.
+    CheckpointMismatch = "checkpoint-mismatch",
     /// After a crash, a segment that may not be durable.
     Unflushed = "unflushed",
     /// A segment without its `.index`.
@@ -76,6 +80,7 @@ impl Case {
         matches!(
             self,
             Self::Leftover
+                | Self::CheckpointUnusable
                 | Self::Unflushed
                 | Self::ProducersUnknown
                 | Self::SnapshotNeedless

@@ -117,6 +117,10 @@ impl Segments {
         &self.active_index
     }
 
+    pub(crate) fn first_timestamp(&self) -> Option<i64> {
+        self.first_timestamp
+    }
+
     pub(crate) fn is_active(&self, index: usize) -> bool {
         index + 1 == self.list.len()
     }

@@ -43,6 +43,10 @@ pub(crate) enum Step {
     /// An addition to the active segment's `.index` or `.timeindex`.
     Index,
     TransactionIndex(Offset),
+    /// The write or the removal of a segment checkpoint.
+    Checkpoint,
+    /// The sync of an index for it.
+    CheckpointIndex,
     Epochs,
     Search(Token),
     /// A read for the next upload.

@@ -46,6 +46,8 @@ pub(crate) struct Syncer {
     group_requested: Offset,
     /// The active segment is durable below this offset. Earlier segments may not be sealed yet.
     active_synced: Offset,
+    /// The end of the last sync of a segment.
+    segment_synced: Offset,
     /// Whether the directory entries of the active segment are durable.
     is_directory_synced: bool,
     in_flight: Option<Sync>,
@@ -82,7 +84,15 @@ impl Syncer {
     }
 
     pub(crate) fn is_requested_beyond(&self, offset: Offset) -> bool {
-        self.requested.max(self.group_requested) > offset
+        self.requested > offset.max(self.flushed_end) || self.group_requested > offset
+    }
+
+    /// The end of the records that are durable without a journal.
+    pub(crate) fn segment_synced_end(&self) -> Offset {
+        match self.oldest_entry() {
+            Some(_) => self.segment_synced.min(self.flushed_end),
+            None => self.flushed_end,
+        }
     }
 
     pub(crate) fn request(&mut self, end: Offset) {
@@ -131,6 +141,7 @@ impl Syncer {
         };
         debug_assert!(sync.end <= segments.written_end(), "a sync covers only written records");
         dirty.mark_clean(sync.log_position);
+        self.segment_synced = sync.end;
         self.rolled_back_to.take_if(|end| *end < sync.end);
         if let Some(link) = self.link.as_mut().filter(|link| link.segment() == sync.segment) {
             link.on_segment_synced(sync.end_position);
@@ -212,8 +223,8 @@ impl Syncer {
         }
     }
 
-    pub(crate) fn request_segment_sync(&mut self, written_end: Offset) {
-        self.requested = self.requested.max(written_end);
+    pub(crate) fn request_segment_sync(&mut self, end: Offset) {
+        self.requested = self.requested.max(end);
         self.is_forced = true;
     }
 

@@ -12,6 +12,7 @@ mod legacy_messages;
 mod lifecycle;
 mod repair;
 mod rolls;
+mod segment_checkpoints;
 mod set_aside;
 mod short_reads;
 mod slices;
@@ -1092,6 +1093,29 @@ fn a_busy_log_preallocates_and_an_idle_one_releases() {
         bench.run();
     }
     assert_eq!(bench.disk.count("allocate"), before);
+}
+
+#[test]
+fn small_reservations_replace_those_of_xfs_once_the_disk_has_run_low() {
+    for (is_xfs, was_low, expected) in
+        [(false, true, [0, 0]), (true, false, [0, 0]), (true, true, [1, 3])]
+    {
+        let mut bench = Bench::create(LogConfig::default());
+        if is_xfs {
+            bench.log.expect_speculative_preallocation();
+        }
+        bench.append(1, 2_000_000, 0).unwrap();
+        bench.run();
+        bench.disk.performed.clear();
+        bench.log.set_may_preallocate(!was_low);
+        bench.log.set_may_preallocate(true);
+        for _ in 0..12 {
+            bench.append(1, 4_000, 0).unwrap();
+            bench.run();
+        }
+        assert_eq!(["truncate", "allocate"].map(|it| bench.disk.count(it)), expected);
+        assert_eq!(bench.disk.batches().len(), 13);
+    }
 }
 
 #[test]

@@ -171,7 +171,9 @@ fn tls_workers(registry: Arc<tls::Registry>, layout: &Layout) -> Result<TlsWorke
 
 fn log_directory(directory: &directories::DataDirectory) -> LogDirectorySetup {
     let (path, offline) = (directory.path.clone(), directory.offline.clone());
-    LogDirectorySetup { path, id: directory.id, offline }
+    let is_xfs = offline.is_none()
+        && rustix::fs::statfs(&path).is_ok_and(|it| (it.f_type as u32).to_be_bytes() == *b"XFSB");
+    LogDirectorySetup { path, id: directory.id, offline, is_xfs }
 }
 
 fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Message>>, String> {

@@ -440,6 +440,8 @@ summable! {
         saturated_micros,
         /// Logs that wait to seal or delete a segment.
         deferred_seals,
+        /// Bytes of active segments that a recovery would validate.
+        unverified_bytes,
         /// Logs that are being compacted.
         compactions_running,
         /// Completed compactions.

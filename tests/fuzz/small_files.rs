@@ -5,7 +5,8 @@ use std::sync::Arc;
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Random, TopicPartition, Uuid};
 use bytes::Bytes;
 use commitlog::{
-    MetaProperties, format_clean_shutdown, format_offsets, parse_clean_shutdown, parse_offsets,
+    MetaProperties, SegmentCheckpoint, format_clean_shutdown, format_offsets, parse_clean_shutdown,
+    parse_offsets,
 };
 use raft::snapshot::Snapshot;
 use raft::{ElectionState, ReplicaKey};
@@ -17,11 +18,12 @@ use crate::mutate;
 /// # Panics
 /// If the parsed content does not round-trip.
 pub fn fuzz_small_file(random: &mut Random) -> bool {
-    match random.below(5) {
+    match random.below(6) {
         0 => offsets(random),
         1 => clean_shutdown(random),
         2 => meta_properties(random),
         3 => quorum_state(random),
+        4 => segment_checkpoint(random),
         _ => snapshot(random),
     }
 }
@@ -44,6 +46,29 @@ fn offsets(random: &mut Random) -> bool {
     let Ok(read) = parse_offsets(&text) else { return false };
     assert_eq!(parse_offsets(&format_offsets(&read)).as_ref(), Ok(&read), "{text}");
     true
+}
+
+/// The fields are those of `data_format.md`. The CRC is that of the mutated bytes.
+fn segment_checkpoint(random: &mut Random) -> bool {
+    let header =
+        [(8, 10), (8, 20), (4, 900), (4, 3), (8, 5), (4, 7), (4, 7), (4, 90), (8, 6), (4, 9)];
+    let indexes = [(4, 8), (4, 9), (4, 800), (4, 12), (8, 6), (4, 9)];
+    let aborted = [(4, 2), (4, 1), (2, 0), (8, 1), (8, 11), (8, 15), (8, 16)];
+    let ended = [(4, 1), (8, 15), (8, 11)];
+    let producer = [(4, 1), (8, 1), (2, 0), (4, 0), (8, 6), (8, 17), (1, 1)];
+    let batch = [(8, 19), (8, 6), (4, 8), (4, 2)];
+    let fields: Vec<(usize, u64)> =
+        [&header[..], &indexes, &aborted, &ended, &producer, &batch].concat();
+    let mut body = Vec::from_iter(
+        fields.into_iter().flat_map(|(size, value)| value.to_be_bytes().into_iter().skip(8 - size)),
+    );
+    let parses = |body: &[u8]| {
+        let file = [b"CLC3", &records::crc_of(body).to_be_bytes(), body].concat();
+        SegmentCheckpoint::parse(&file.into()).is_ok()
+    };
+    assert!(parses(&body) && !parses(&body[..body.len() - 1]), "the documented format");
+    mutate(random, &mut body);
+    parses(&body)
 }
 
 fn clean_shutdown(random: &mut Random) -> bool {

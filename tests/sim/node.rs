@@ -301,5 +301,10 @@ fn log_directory(disk: &Disk, path: &str) -> Result<LogDirectorySetup, String> {
     let path = Path::new(path);
     let id =
         meta_properties(disk, path)?.directory_id.ok_or("meta.properties has no directory id")?;
-    Ok(LogDirectorySetup { path: path.to_owned(), id, offline: None })
+    Ok(LogDirectorySetup {
+        path: path.to_owned(),
+        id,
+        offline: None,
+        is_xfs: path == Path::new(SECOND_DIRECTORY),
+    })
 }

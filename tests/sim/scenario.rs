@@ -215,6 +215,7 @@ fn settings(rng: &mut Random) -> Vec<(&'static str, String)> {
         ("metadata.max.retention.bytes", (1 + rng.below(40_000)).to_string()),
         ("internal.metadata.log.segment.bytes", (8_000 + rng.below(20_000)).to_string()),
         ("group.initial.rebalance.delay.ms", rng.below(50).to_string()),
+        ("corelane.segment.checkpoint.interval.ms", "20".to_owned()),
         ("group.min.session.timeout.ms", "50".to_owned()),
         ("offsets.topic.num.partitions", (1 + rng.below(4)).to_string()),
         ("offsets.topic.replication.factor", "1".to_owned()),

@@ -103,9 +103,12 @@ pub(super) const FULL: &[Step] = &[
     step("budgets", "instructions and allocations per request", Never, |run| budgets(&run.root)),
     SIM,
     step("blackbox", "real tools and clients against the optimised binary", Modules, blackbox),
-    step("root", "the black-box tests that switch users, with sudo", Modules, |run| {
-        as_root(&run.root)
-    }),
+    step(
+        "root",
+        "the black-box tests that switch users or mount disks, with sudo",
+        Modules,
+        |run| as_root(&run.root),
+    ),
 ];
 
 // Cargo resolves features per selection of packages, and compiles a dependency again if they
@@ -130,7 +133,11 @@ const THREE_NODES: &str = "binary_id(corelane::three_nodes)";
 /// The ignored tests that do not run on their own: a measurement and a child process.
 const MANUAL_TESTS: &str = "test(/^(balancing::tests::scale|panic::tests)::/)";
 /// The black-box tests that need root.
-const ROOT_TESTS: [&str; 2] = ["many_shards::", "start::inaccessible_log_dir_is_reported"];
+const ROOT_TESTS: [&str; 3] = [
+    "many_shards::",
+    "segment_checkpoints::on_xfs_and_ext4",
+    "start::inaccessible_log_dir_is_reported",
+];
 
 fn fmt(root: &Path) -> Result<(), String> {
     cargo(root, &["fmt", "--all", "--check"])

@@ -9,6 +9,7 @@ use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
 use io_api::Space;
 
 use super::Resources;
+use super::checkpoint_turns::CheckpointTurns;
 use super::disk_load::DiskLoad;
 use crate::logs::Rounds;
 
@@ -51,6 +52,8 @@ pub(crate) struct DiskBudgets {
     pub(crate) recoveries: SharedMemory,
     pub(crate) timestamp_loads: SharedMemory,
     pub(crate) maintenance: SharedMemory,
+    /// The turns for segment checkpoints.
+    pub(crate) checkpoints: Locked<CheckpointTurns>,
 }
 
 impl LogBudgets {
@@ -76,6 +79,7 @@ impl LogBudgets {
             recoveries: SharedMemory::new(63),
             timestamp_loads: SharedMemory::new(14),
             maintenance: SharedMemory::new(2),
+            checkpoints: Locked::default(),
         };
         Self {
             caches: SharedMemory::new(cache_bytes),

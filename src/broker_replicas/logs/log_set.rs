@@ -272,6 +272,10 @@ impl LogSet {
         open: impl FnOnce(&mut LogEffects) -> ManagedLog,
     ) -> Token {
         let mut log = open(&mut self.new_effects);
+        let directory = cx.setup.log_directories.get(usize::from(log.directory()));
+        if directory.is_some_and(|it| it.is_xfs) {
+            log.expect_speculative_preallocation();
+        }
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
         log.set_corrupt_aside(&cx.setup.budgets.set_aside);

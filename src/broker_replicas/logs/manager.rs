@@ -24,6 +24,7 @@ use super::group_commit::GroupCommit;
 use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
+use super::segment_checkpoints::SegmentCheckpoints;
 use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
 use super::truncations::{Deferred, Extent, Truncation, Truncations};
 use crate::context::Context;
@@ -100,6 +101,7 @@ pub enum ReplicaEvent {
 pub struct LogManager {
     logs: LogSet,
     cleaner: Cleaner,
+    checkpoints: SegmentCheckpoints,
     retention: Retention,
     futures: FutureReplicas,
     group_commit: GroupCommit,
@@ -133,6 +135,7 @@ impl LogManager {
         Self {
             logs: LogSet::new(setup),
             cleaner: Cleaner::new(setup, random.fork("cleaning")),
+            checkpoints: SegmentCheckpoints::new(setup),
             retention: Retention::new(setup),
             futures: FutureReplicas::new(random.fork("moves")),
             group_commit: GroupCommit::new(setup, random.fork("journal markers")),
@@ -394,6 +397,10 @@ impl LogManager {
         self.retention.release_caches(&setup.budgets.logs.caches);
     }
 
+    pub fn plan_segment_checkpoints(&mut self, now: Instant) {
+        self.checkpoints.plan(now);
+    }
+
     pub fn start_cleaning(&mut self) {
         self.cleaner.start(&self.logs);
     }
@@ -447,6 +454,7 @@ impl LogManager {
     pub fn disk_work(&self, setup: &Setup) -> Vec<DiskWork> {
         let mut disks = self.logs.scheduler.report(setup);
         self.cleaner.report(&self.logs, &mut disks);
+        self.checkpoints.report(&mut disks);
         disks
     }
 
@@ -502,7 +510,8 @@ impl LogManager {
         let (retention, cleaner) = (self.retention.next_timer(), self.cleaner.next_timer());
         let (futures, windows) = (self.futures.next_timer(), self.windows.retry_at());
         let rounds = self.group_commit.next_timer();
-        Instant::earliest([self.logs.next_timer(), futures, retention, cleaner, windows, rounds])
+        let logs = Instant::earliest([self.logs.next_timer(), self.checkpoints.next_timer()]);
+        Instant::earliest([logs, futures, retention, cleaner, windows, rounds])
     }
 }
 
@@ -547,6 +556,7 @@ impl LogManager {
         }
         self.cleaner.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
         self.retention.advance(cx, &mut self.logs);
+        self.checkpoints.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
         self.logs.on_time(cx, |token| self.updates.push_back((token, LogUpdate::OpenDelayed)));
         self.futures.on_time(cx.now.mono);
     }

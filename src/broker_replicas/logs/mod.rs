@@ -13,6 +13,7 @@ mod managed_log;
 mod manager;
 mod retention;
 mod scheduler;
+mod segment_checkpoints;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

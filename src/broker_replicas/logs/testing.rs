@@ -55,6 +55,7 @@ impl TestShard {
             path: format!("/{id}").into(),
             id: Uuid([id; 16]),
             offline: None,
+            is_xfs: false,
         };
         let config = broker_config();
         let budgets = Budgets::new(Resources {

@@ -363,8 +363,12 @@ mod tests {
         let mut random = Random::new(1);
         let mut found: Vec<LogDirectory> = contents.iter().map(|it| directory(it)).collect();
         let setups = ["a", "b", "c"].into_iter().zip(IDS).take(contents.len());
-        let setups =
-            setups.map(|(it, id)| LogDirectorySetup { path: it.into(), id, offline: None });
+        let setups = setups.map(|(it, id)| LogDirectorySetup {
+            path: it.into(),
+            id,
+            offline: None,
+            is_xfs: false,
+        });
         let setups: Vec<_> = setups.collect();
         let plan = plan(Replicas::new(&image, NODE), &setups, &mut found, &mut random)?;
         let kept = found.iter().zip(plan.renamings).map(|(found, renamings)| {

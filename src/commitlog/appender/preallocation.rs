@@ -1,6 +1,10 @@
 //! Reserves disk space ahead of the log end, in proportion to the write rate.
+//!
+//! Where nothing is reserved, XFS reserves up to the file's size again and reports that as used.
+//! On a disk that has run low, small reservations keep it from doing so.
 
 use base::{Duration, Instant};
+use io_api::{Tunable, Tuning};
 
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
 /// A log that writes less per second, or whose segment has less room, does not benefit.
@@ -8,11 +12,28 @@ const AHEAD_BYTES_MIN: u64 = 1 << 20;
 /// Appends wait for each allocation, which may have to read from the disk.
 const AHEAD_SECONDS: u64 = 4;
 const RATE_WINDOW: Duration = Duration::from_millis(250);
+/// XFS reserves little behind a smaller file.
+const SMALL_FROM_BYTES: Tunable = Tunable::new("segment with small reservations", 100, 1 << 20);
+/// A small reservation is this fraction of its segment, so all together are below a default reserve.
+const SMALL_DIVISOR: u64 = 128;
+const SMALL_BYTES_MAX: u64 = 256 << 10;
+
+/// What the file system reserves behind a growing segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Speculation {
+    #[default]
+    Absent,
+    Allowed,
+    /// The disk has been low on space. It would soon be again if this ended.
+    Prevented,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Preallocation {
     allocated_to: u64,
     is_refused: bool,
+    /// Whether [`Self::reserve_small`] has taken over the active segment.
+    is_trimmed: bool,
     window_start: Instant,
     window_bytes: u64,
     bytes_per_s: u64,
@@ -43,6 +64,16 @@ impl Preallocation {
         Some(self.allocated_to)
     }
 
+    /// Like [`Self::reserve`], under [`Speculation::Prevented`]. Also returns whether the file
+    /// system may have a reservation of its own, which must be freed first.
+    pub(super) fn reserve_small(&mut self, end: u64, tuning: Tuning) -> Option<(u64, bool)> {
+        if self.is_refused || end <= self.allocated_to.max(SMALL_FROM_BYTES.get(tuning).into()) {
+            return None;
+        }
+        self.allocated_to = end + SMALL_BYTES_MAX.min(end / SMALL_DIVISOR);
+        Some((self.allocated_to, !std::mem::replace(&mut self.is_trimmed, true)))
+    }
+
     /// Drops the reservation of a log that was idle for `idle_for`. Returns whether it had one.
     pub(super) fn release(&mut self, now: Instant, idle_for: Duration) -> bool {
         now.since(self.window_start) >= idle_for && std::mem::take(&mut self.allocated_to) > 0
@@ -50,7 +81,7 @@ impl Preallocation {
 
     /// There may be a reservation of unknown size, which [`Self::release`] must drop.
     pub(super) fn assume_allocated(&mut self) {
-        self.allocated_to = 1;
+        self.allocated_to = self.allocated_to.max(1);
     }
 
     pub(super) fn set_refused(&mut self, is_refused: bool) {
@@ -59,7 +90,7 @@ impl Preallocation {
 
     /// A new segment tries again, since the disk may have space by now.
     pub(super) fn on_roll(&mut self) {
-        (self.allocated_to, self.is_refused) = (0, false);
+        (self.allocated_to, self.is_refused, self.is_trimmed) = (0, false, false);
     }
 }
 

@@ -116,6 +116,15 @@ impl TruncationTarget {
     }
 }
 
+impl TruncationPlan {
+    /// Every batch that ends below this offset stays, if any does.
+    pub(crate) fn kept_end(self, segments: &Segments) -> Option<Offset> {
+        let last = self.keep.checked_sub(1)?;
+        let end = if self.position == 0 { segments[last].base } else { segments.end_of(last) };
+        Some(end.min(self.offset))
+    }
+}
+
 impl Truncation {
     /// Removes the segments from the log. [`Self::advance`] starts on their files.
     pub(crate) fn new(segments: &mut Segments, plan: TruncationPlan) -> Self {

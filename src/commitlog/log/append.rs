@@ -166,6 +166,7 @@ impl Log {
         self.write_back.on_roll(self.segments.active().bytes);
         self.sealer.push(self.segments.roll(now, base), self.producers.snapshot(base));
         self.appender.on_roll();
+        self.checkpoints.cancel();
         self.syncer.on_roll(base);
         tracing::debug!(partition = %self.partition(), %base, "rolled a new segment");
     }
@@ -215,6 +216,12 @@ impl Log {
     /// Disables preallocation on a nearly full disk, so that it does not take the last space.
     pub fn set_may_preallocate(&mut self, may_preallocate: bool) {
         self.appender.set_may_preallocate(may_preallocate);
+    }
+
+    /// Declares that the file system reserves space behind growing files, as XFS does. The log
+    /// prevents that from the first time that it may not preallocate.
+    pub fn expect_speculative_preallocation(&mut self) {
+        self.appender.expect_speculation();
     }
 
     /// Frees the space preallocated beyond the log's end, unless it was written within `idle_for`.
@@ -288,6 +295,7 @@ impl Log {
         self.segments.roll_back(to, self.sealer.roll_back(to.segment, &mut self.producers));
         self.syncer.roll_back(&self.segments);
         self.producers.roll_back();
+        self.checkpoints.cancel();
         self.aborted.truncate_from_end(self.segments.end_offset());
         self.tail.truncate_to(self.segments.end_offset());
         self.searcher.clear_cache();
@@ -349,6 +357,7 @@ impl Log {
         }
         self.assert_offsets();
         self.sync(out);
+        self.advance_checkpoint(out);
     }
 
     /// The appended bytes that may not be on the disk. It is an estimate: the rest of a rolled
@@ -489,6 +498,10 @@ impl Log {
             self.syncer.on_active_sealed(segments.end_offset());
         }
         self.advance_flushed_end(out, events);
+        if self.config.compact {
+            // The cleaner would have to wait for that.
+            self.remove_checkpoints_up_to(self.sealer.sealed_end(&self.segments), out);
+        }
         self.on_maintained();
         self.seal_next(out);
         self.delete_segments_below_start(now, out);

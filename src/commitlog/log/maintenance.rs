@@ -224,6 +224,7 @@ impl Log {
             self.searcher.clear_cache();
             self.aborted.truncate_from_start(self.segments[0].base);
             self.integrity.retain(&self.segments);
+            self.remove_checkpoints_up_to(self.segments[0].base, out);
         }
     }
 
@@ -310,6 +311,7 @@ impl Log {
         {
             return None;
         }
+        let up_to = self.rewritable_end(up_to, out);
         let (cleaner, mut cx) = self.cleaner();
         cleaner.cleanable(now, &mut cx, up_to, out)
     }
@@ -329,6 +331,7 @@ impl Log {
         events: &mut Vec<LogEvent>,
     ) {
         assert!(self.lifecycle.is_idle() && !self.is_cleaning(), "only an idle log is cleaned");
+        let up_to = self.rewritable_end(up_to, out);
         let (cleaner, mut cx) = self.cleaner();
         cleaner.start(now, &mut cx, (up_to, high_watermark), limits, out, events);
     }

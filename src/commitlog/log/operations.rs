@@ -19,6 +19,7 @@ use crate::recovery::{Progress, Recovered, Recovery};
 use crate::recovery_case::Case;
 use crate::restart::RestartPoint;
 use crate::searcher::Searcher;
+use crate::segment_checkpoint::CheckpointWriter;
 use crate::step::{LogEffects, LogEvent};
 use crate::syncer::Syncer;
 use crate::write_back::WriteBack;
@@ -47,6 +48,7 @@ impl Log {
             || self.write_back.is_in_flight()
             || self.aborted_writer.is_in_flight()
             || self.index_writer.segment().is_some()
+            || self.checkpoints.is_in_flight()
     }
 
     /// Whether a component that changes files has an effect in flight.
@@ -142,6 +144,7 @@ impl Log {
         self.load_producers(now, recovered.producers);
         self.appender.reset();
         self.index_writer = IndexWriter::default();
+        self.checkpoints = CheckpointWriter::new(recovered.checkpoints);
         if cases.contains(Case::Unflushed) && self.segments.active().bytes > 0 {
             self.appender.assume_preallocated();
         }
@@ -260,7 +263,9 @@ impl Log {
             self.write_epochs(now, out);
             events.push(LogEvent::Truncated { end_offset: self.end_offset() });
         } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
-            if self.invalidate_entries(self.segments.active().base, out) {
+            if self.invalidate_entries(self.segments.active().base, out)
+                && self.invalidate_checkpoints(plan, out)
+            {
                 self.start_truncation(plan, target.is_full);
                 self.advance_truncation(now, out, events);
             }
@@ -487,6 +492,7 @@ impl Log {
         }
         if self.sealer.oldest().is_none()
             && !self.syncer.is_in_flight()
+            && !self.checkpoints.is_in_flight()
             && self.epochs.is_persisted()
         {
             self.lifecycle.apply(Input::Finish);

@@ -118,7 +118,8 @@ impl Log {
         if self.segments.is_active(index) && self.can_roll() {
             self.roll_empty(now, self.end_offset(), out);
         }
-        if base >= self.sealer.sealed_end(&self.segments) || !self.cleaner.is_idle() {
+        let end = self.rewritable_end(self.sealer.sealed_end(&self.segments), out);
+        if base >= end || !self.cleaner.is_idle() {
             return;
         }
         let first = first.and_then(|it| it.batches.first()).map(|it| it.batch.header().base_offset);

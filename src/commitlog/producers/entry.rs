@@ -1,7 +1,8 @@
 //! One producer (`ProducerStateEntry`, `ProducerAppendInfo`).
 
+use base::wire::{DecodeError, Reader};
 use base::{Offset, ProducerEpoch, ProducerId};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use records::{
     BatchHeader, EndTransaction, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence, increment_sequence,
 };
@@ -178,6 +179,39 @@ impl Entry {
             entry.count = 1;
         }
         entry
+    }
+
+    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.put_i16(self.epoch.0);
+        bytes.put_i32(self.coordinator_epoch);
+        bytes.put_i64(self.last_timestamp);
+        bytes.put_i64(self.transaction_start);
+        bytes.put_u8(self.count);
+        for span in &self.batches[..usize::from(self.count)] {
+            bytes.put_i64(span.last_offset.0);
+            bytes.put_i64(span.timestamp);
+            bytes.put_i32(span.last_sequence);
+            bytes.put_i32(span.offset_delta);
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut entry = Self {
+            epoch: ProducerEpoch(reader.i16()?),
+            coordinator_epoch: reader.i32()?,
+            last_timestamp: reader.i64()?,
+            transaction_start: reader.i64()?,
+            ..Self::default()
+        };
+        for _ in 0..reader.i8()? {
+            entry.push(Span {
+                last_offset: Offset(reader.i64()?),
+                timestamp: reader.i64()?,
+                last_sequence: reader.i32()?,
+                offset_delta: reader.i32()?,
+            });
+        }
+        Ok(entry)
     }
 
     pub(super) fn state(&self, producer_id: ProducerId) -> ProducerState {

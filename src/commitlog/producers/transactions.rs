@@ -1,7 +1,8 @@
 //! The open and the recently ended transactions of a log, which determine its last stable offset.
 
+use base::wire::{DecodeError, Reader};
 use base::{Offset, ProducerId, SortedMap, SortedSet};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use records::{BatchHeader, EndTransaction};
 
 use crate::aborted::AbortedTransaction;
@@ -58,6 +59,22 @@ impl Transactions {
             self.open.insert((offset, producer_id));
         }
         self.ended.remove(&last_offset);
+    }
+
+    pub(super) fn encode_ended(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u32(self.ended.len() as u32);
+        for (marker, first) in self.ended.iter() {
+            bytes.put_i64(marker.0);
+            bytes.put_i64(first.0);
+        }
+    }
+
+    pub(super) fn decode_ended(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut transactions = Self::default();
+        for _ in 0..reader.u32()? {
+            transactions.ended.insert(Offset(reader.i64()?), Offset(reader.i64()?));
+        }
+        Ok(transactions)
     }
 
     pub(super) fn open_count(&self) -> usize {

@@ -56,6 +56,7 @@ impl Recovery {
         }
         outstanding += self.write_aborted(out);
         outstanding += self.remove_snapshots(out);
+        outstanding += self.remove_checkpoints(out);
         outstanding += self.sync_recovered(out);
         let log_start = if self.may_be_tiered() {
             start
@@ -178,6 +179,7 @@ impl Recovery {
             end_offset,
             flushed_end_offset,
             deleted_files: std::mem::take(&mut self.deleted_files),
+            checkpoints: std::mem::take(&mut self.checkpoints.files),
             cases: self.cases,
         }))
     }

@@ -1,7 +1,7 @@
 //! Reads and writes the index files of the last segment, without holding them in memory.
 //!
 //! After a clean shutdown only their ends are read. While the segment is walked, new entries go to
-//! the files. That is safe because every start after a crash recovers the last segment.
+//! the files. That is safe because a start after a crash trusts only those of a checkpoint.
 
 use base::Now;
 use bytes::Bytes;
@@ -136,6 +136,7 @@ impl Recovery {
             return self.load_end(now, files, index, out);
         }
         // A file ends with padding or damage, and only the whole file shows where that begins.
+        self.checkpoints.invalidate_above(files.base);
         if files.time_index_bytes > u64::from(INDEX_BYTES_MAX) {
             return self.load_end(now, files, SegmentIndex::default(), out);
         }

@@ -12,6 +12,7 @@ use crate::epochs::Epochs;
 use crate::names;
 use crate::recovery_case::Case;
 use crate::segment::SegmentFiles;
+use crate::segment_checkpoint::CheckpointName;
 
 impl Recovery {
     /// Finds the segments and leftovers. Returns an error message if the log cannot be opened.
@@ -28,6 +29,8 @@ impl Recovery {
                 leftovers.push(entry.name.clone());
             } else if extension == names::LOG {
                 segments.insert(base, SegmentFiles::new(base, entry));
+            } else if let Some(name) = CheckpointName::parse(&entry.name) {
+                self.checkpoints.files.push(name);
             } else if extension.ends_with(names::DELETED) || extension.ends_with(names::CLEANED) {
                 leftovers.push(entry.name.clone());
             }

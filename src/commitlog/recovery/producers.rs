@@ -73,7 +73,12 @@ impl Recovery {
         let keeps_first = !self.is_reload() || (self.may_be_tiered() && start < first);
         self.rebuild.begin(start.max(first), keeps_first, skips);
         self.recovers_from = self.first_unflushed();
-        let up_to = if is_clean { Offset(i64::MAX) } else { self.recovers_from };
+        self.load_checkpoint(now, out)
+    }
+
+    /// Loads the initial state of a log without a usable segment checkpoint.
+    pub(super) fn load_first_snapshot(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+        let up_to = if self.found.clean_shutdown { Offset(i64::MAX) } else { self.recovers_from };
         self.load_snapshot(now, up_to, Resume::Segments, out)
     }
 

@@ -51,6 +51,11 @@ impl Rebuild {
         (self.end, self.empty_at) = (start, Some(start));
     }
 
+    /// Takes the state of a segment checkpoint.
+    pub(super) fn resume(&mut self, offset: Offset, producers: Producers) {
+        (self.producers, self.end, self.empty_at) = (producers, offset, None);
+    }
+
     /// The newest snapshot up to `end`.
     pub(super) fn newest(&self, end: Offset) -> Option<Offset> {
         self.found.range(..=end).next_back().copied()

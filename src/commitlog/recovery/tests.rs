@@ -190,6 +190,36 @@ fn rows_of_gaps() -> Vec<Row> {
     )]
 }
 
+fn rows_of_checkpoints() -> Vec<Row> {
+    use Case::*;
+    fn checkpoint(disk: &mut Disk) {
+        let mut bench = Bench::open(disk.clone(), LogConfig::default(), clean());
+        bench.log.write_checkpoint(Offset(END), &mut bench.out);
+        bench.run();
+        *disk = bench.disk;
+    }
+    vec![
+        row(clean(), checkpoint, &[]),
+        row(killed(), checkpoint, &[Unflushed, EndUnflushed]),
+        row(
+            killed(),
+            |disk| put(disk, "00000000000000000130.checkpoint-7.deleted", b""),
+            &[CheckpointUnusable, Unflushed, EndUnflushed],
+        ),
+        Row {
+            end: 133,
+            ..row(
+                killed(),
+                |disk| {
+                    checkpoint(disk);
+                    file(disk, "00000000000000000128.log").pop();
+                },
+                &[CheckpointMismatch, Unflushed, Torn, SnapshotNeedless, EndUnflushed],
+            )
+        },
+    ]
+}
+
 fn rows_of_producers() -> Vec<Row> {
     use Case::*;
     vec![
@@ -213,8 +243,14 @@ fn rows_of_producers() -> Vec<Row> {
 #[test]
 fn every_case_has_its_name_and_leaves_a_log_in_order() {
     let mut seen = Vec::new();
-    for Row { found, damage, cases, start, end } in
-        [rows_of_directories(), rows_of_segments(), rows_of_gaps(), rows_of_producers()].concat()
+    for Row { found, damage, cases, start, end } in [
+        rows_of_directories(),
+        rows_of_segments(),
+        rows_of_gaps(),
+        rows_of_checkpoints(),
+        rows_of_producers(),
+    ]
+    .concat()
     {
         let mut disk = kafka_log("producers-0");
         damage(&mut disk);

@@ -20,7 +20,8 @@ use crate::segment::SegmentFiles;
 pub(super) struct Walk {
     pub(super) files: SegmentFiles,
     pub(super) log: FileRef,
-    /// The same file, if its batches must be read from the disk itself.
+    /// The same file, if its batches are validated. The page cache can hold the pages of a failed
+    /// sync, which the next checkpoint would declare durable.
     pub(super) uncached: Option<FileRef>,
     /// The position and length of the last read whose bytes were written again.
     pub(super) rewritten: Option<(u64, u32)>,

@@ -62,6 +62,7 @@ mod replication;
 mod safe_stop;
 mod sasl;
 mod secured_cluster;
+mod segment_checkpoints;
 mod separate_roles;
 mod set_aside;
 mod share_failover;

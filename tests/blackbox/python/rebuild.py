@@ -59,6 +59,7 @@ class Page:
                                    ("<32 hex digits>", "[0-9a-f]{32}"), ("<0 to 3>", "[0-3]"),
                                    ("<16 hex digits>", "[0-9a-f]{16}"),
                                    ("<offset>", r"\d{20}"), ("<time>", r"\d+"),
+                                   ("<position>", r"\d+"),
                                    ("<end offset>-<epoch>", r"\d{20}-\d{10}")]:
                 name = name.replace(words, pattern)
             yield name

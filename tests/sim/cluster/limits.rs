@@ -30,6 +30,12 @@ pub(crate) fn tuning(random: &Random) -> Tuning {
     if rng.chance(30) { Tuning::DEFAULT } else { Tuning::random(&mut rng) }
 }
 
+/// The setting for segment checkpoints. Under a random tuning, small logs write them too.
+pub(crate) fn segment_checkpoints(random: &Random) -> (&'static str, String) {
+    let interval_ms = pick(&mut random.fork("segment checkpoints"), &[20, 50, 200]);
+    ("corelane.segment.checkpoint.interval.ms", interval_ms.to_string())
+}
+
 /// How often a node moves a partition to another shard, if it does.
 pub(crate) fn shard_move_interval(random: &Random) -> Option<Duration> {
     let choices = [None, Some(1), Some(50), Some(1_000)];

@@ -16,6 +16,7 @@ mod quorums;
 mod replication;
 mod restarts;
 mod seeds;
+mod segment_checkpoints;
 mod set_aside;
 mod shard_moves;
 mod storage;

@@ -156,6 +156,11 @@ impl Scheduler {
         self.directories[usize::from(directory)].sample
     }
 
+    /// The bytes per second that all shards append to a directory.
+    pub(super) fn write_rate(&self, directory: u16) -> u64 {
+        self.directories[usize::from(directory)].write_rate
+    }
+
     /// The next log that may seal or delete a segment. See [`FileWorkPacer::pop_spaced`].
     pub(super) fn next_maintained(
         &mut self,

@@ -671,6 +671,7 @@ fn setup(
                 path: path.into(),
                 id: World::directory_id(index),
                 offline: None,
+                is_xfs: false,
             })
             .collect(),
         connections_max: None,

@@ -483,7 +483,8 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
          controller.quorum.voters=9@127.0.0.1:9093\nlog.dirs={DATA}\n{settings}"
     );
     let address = Fake::<Message>::address(node, PORT);
-    let directory = LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None };
+    let directory =
+        LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None, is_xfs: false };
     let config = BrokerConfig::parse(text.as_bytes()).expect("valid");
     let memory_bytes = usize::try_from(config.simple.queued_max_request_bytes).unwrap_or(128 << 20);
     let budgets = broker_shard::Budgets::new(broker_shard::Resources {

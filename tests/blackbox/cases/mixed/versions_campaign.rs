@@ -16,7 +16,7 @@ const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 const FIRST_RELEASE: &str = "ced499e";
 /// It replicates only with plain Fetch requests.
 pub(crate) const SECOND_RELEASE: &str = "80138bd9";
-const PREVIOUS_RELEASE: &str = "37d40752";
+pub(crate) const PREVIOUS_RELEASE: &str = "37d40752";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]

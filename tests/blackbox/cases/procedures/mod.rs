@@ -134,21 +134,22 @@ fn cases() -> impl Iterator<Item = &'static str> {
 /// `CORELANE_CASE` selects the cases whose names contain it.
 fn run_cases(file_system: &str) {
     let selected = std::env::var("CORELANE_CASE").unwrap_or_default();
-    let fails = |case: &&str| {
-        let (since, images) = (Instant::now(), TempDir::new().expect("a temporary directory"));
-        let mut command = on_loop_disks(file_system);
-        command.args(["--exact", case, "--include-ignored", "--nocapture"]);
-        let output =
-            Running::start(command.env("TMPDIR", images.path())).finish_within(CASE_TIMEOUT);
-        let has_passed = output.status.success() && output.stdout.contains(" 1 passed;");
-        let (verdict, seconds) =
-            (if has_passed { "passed" } else { "FAILED" }, since.elapsed().as_secs());
-        let report = format!("{case} {verdict} on {file_system} in {seconds} s\n{}", output.stderr);
-        log_progress(report.trim_end());
-        !has_passed
-    };
     let cases = Vec::from_iter(cases().filter(|it| it.contains(&selected)));
     assert!(!cases.is_empty(), "no case matches `{selected}`");
-    let failed = Vec::from_iter(cases.into_iter().filter(fails));
+    let failed = Vec::from_iter(cases.into_iter().filter(|it| !passes_on(file_system, it)));
     assert!(failed.is_empty(), "failed on {file_system}: {failed:?}");
+}
+
+/// Runs a test in another process, whose nodes each have a loop disk.
+pub(crate) fn passes_on(file_system: &str, case: &str) -> bool {
+    let (since, images) = (Instant::now(), TempDir::new().expect("a temporary directory"));
+    let mut command = on_loop_disks(file_system);
+    command.args(["--exact", case, "--include-ignored", "--nocapture"]);
+    let output = Running::start(command.env("TMPDIR", images.path())).finish_within(CASE_TIMEOUT);
+    let has_passed = output.status.success() && output.stdout.contains(" 1 passed;");
+    let (verdict, seconds) =
+        (if has_passed { "passed" } else { "FAILED" }, since.elapsed().as_secs());
+    let report = format!("{case} {verdict} on {file_system} in {seconds} s\n{}", output.stderr);
+    log_progress(report.trim_end());
+    has_passed
 }

@@ -39,6 +39,7 @@ impl Plan {
             ("log.segment.delete.delay.ms", "100"),
             ("log.flush.offset.checkpoint.interval.ms", checkpoint_ms),
             ("replica.high.watermark.checkpoint.interval.ms", checkpoint_ms),
+            ("corelane.segment.checkpoint.interval.ms", "200"),
             // Consumers report no invalid batch, so only the scrub finds some flipped bits.
             ("corelane.log.scrub.interval.ms", pick(&mut rng, &["1000", "4000"])),
         ];

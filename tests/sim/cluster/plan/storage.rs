@@ -4,7 +4,7 @@ use base::Random;
 use sim_driver::FaultPlan;
 
 use super::{Focus, Plan};
-use crate::cluster::limits::{enlarge_a_broker, pick, tuning};
+use crate::cluster::limits::{enlarge_a_broker, pick, segment_checkpoints, tuning};
 use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, SECOND_DIRECTORY};
 
 impl Plan {
@@ -34,7 +34,7 @@ impl Plan {
             faults,
             limits: NodeLimits { lane_slots, dirty_bytes_max, tuning: tuning(random), ..default },
             directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
-            settings,
+            settings: [vec![segment_checkpoints(random)], settings].concat(),
             ..Self::draw(random, Focus::Storage)
         }
     }

@@ -1,0 +1,113 @@
+//! Recovery from segment checkpoints, on real file systems and after other programs have run.
+
+use std::fs;
+
+use blackbox::{Broker, Program, Target, await_that, has_loop_disks, target};
+use faultfs::Unsynced;
+
+use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
+use crate::procedures::passes_on;
+
+const SETTINGS: [(&str, &str); 2] =
+    [("corelane.segment.checkpoint.interval.ms", "50"), ("broker.session.timeout.ms", "4000")];
+const RECORD_BYTES: usize = 50_000;
+
+fn value(offset: i64) -> String {
+    format!("{offset:010}").repeat(RECORD_BYTES / 10)
+}
+
+fn write(broker: &Broker, topic: &str, offsets: std::ops::Range<i64>) {
+    let client = broker.client();
+    offsets.for_each(|offset| assert_eq!(client.produce(topic, 0, &[value(offset)]), offset));
+}
+
+/// Returns the end offset.
+fn check_records(broker: &Broker, topic: &str) -> i64 {
+    let values = broker.client().read_values(topic, 0);
+    assert!(values.iter().zip(0..).all(|(found, offset)| *found == value(offset)), "{topic}");
+    values.len() as i64
+}
+
+fn checkpoints(broker: &Broker) -> Vec<i64> {
+    let files = fs::read_dir(broker.data().join("t-0")).expect("the log exists").flatten();
+    files
+        .filter_map(|it| it.file_name().to_str()?.split_once(".checkpoint-")?.0.parse().ok())
+        .collect()
+}
+
+/// One record is too little for a checkpoint, so the last may remain.
+fn write_checkpointed(broker: &Broker, offsets: std::ops::Range<i64>) {
+    write(broker, "t", offsets.clone());
+    await_that("the log has a checkpoint at its end", || {
+        checkpoints(broker).iter().any(|offset| offset + 1 >= offsets.end)
+    });
+}
+
+/// The bytes that the device of the node's directory has read.
+fn bytes_read(broker: &Broker) -> usize {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").expect("the mounts");
+    let mut mounts = mounts.lines().map(|line| Vec::from_iter(line.split(' ')));
+    let mount = mounts.rfind(|it| broker.data().starts_with(it[4])).expect("the loop disk");
+    let counts = fs::read_to_string(format!("/sys/dev/block/{}/stat", mount[2])).expect("a device");
+    512 * counts.split_whitespace().nth(2).and_then(|it| it.parse::<usize>().ok()).expect("sectors")
+}
+
+#[test]
+fn on_xfs_and_ext4() {
+    for file_system in ["xfs", "ext4"].into_iter().filter(|_| target() == Target::Corelane) {
+        assert!(passes_on(file_system, "segment_checkpoints::a_restart_reads_only_recent_writes"));
+    }
+}
+
+#[test]
+#[ignore = "on_xfs_and_ext4 runs it"]
+fn a_restart_reads_only_recent_writes() {
+    assert!(has_loop_disks());
+    let mut broker = Broker::start(&SETTINGS);
+    broker.client().create_topic("t", 1, &[]);
+    broker.client().create_topic("synced", 1, &[("flush.messages", "1")]);
+    // The second checkpoint shows that the first is durable.
+    write_checkpointed(&broker, 0..600);
+    write_checkpointed(&broker, 600..610);
+    write(&broker, "synced", 0..3);
+    write(&broker, "t", 610..612);
+    broker.lose_power(Unsynced::Lost);
+    let before = bytes_read(&broker);
+    broker.start_and_wait();
+    let end = broker.client().end_offset("t", 0);
+    let read = bytes_read(&broker) - before;
+    assert!(end >= 609 && (1..60 * RECORD_BYTES).contains(&read), "end {end}, {read} bytes read");
+    write(&broker, "t", end..end + 1);
+    assert_eq!(["t", "synced"].map(|it| check_records(&broker, it)), [end + 1, 3]);
+}
+
+#[test]
+fn kafka_continues_a_killed_node_and_leaves_no_checkpoint() {
+    if target() == Target::Corelane {
+        continue_with(Target::Kafka.into());
+    }
+}
+
+mod campaign {
+    #[test]
+    #[ignore = "a campaign"]
+    fn checkpoints_under_the_previous_release() {
+        super::continue_with(super::released(super::PREVIOUS_RELEASE));
+    }
+}
+
+fn continue_with(other: Program) {
+    let mut broker = Broker::start(&SETTINGS);
+    broker.client().create_topic("t", 1, &[]);
+    write_checkpointed(&broker, 0..300);
+    write(&broker, "t", 300..301);
+    broker.edit_properties(|it| it.replace(SETTINGS[0].0, "#"));
+    for (program, end) in [(other, 301), (Target::Corelane.into(), 302)] {
+        broker.kill();
+        assert_eq!(checkpoints(&broker).is_empty(), end == 302);
+        broker.set_program(program);
+        broker.start_and_wait();
+        write(&broker, "t", end..end + 1);
+        assert_eq!(check_records(&broker, "t"), end + 1);
+    }
+}
