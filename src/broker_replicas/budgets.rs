@@ -1,10 +1,11 @@
 //! The budgets of a node, which its data shards share. `docs/contributing/resources.md` lists them.
 
-pub(crate) mod disk_latency;
 mod checkpoint_turns;
+pub(crate) mod disk_latency;
 mod disk_load;
 mod kafka_followers;
 mod logs;
+pub(crate) mod rounds;
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
 use commitlog::SetAsideFiles;

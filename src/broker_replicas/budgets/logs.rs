@@ -11,7 +11,7 @@ use io_api::Space;
 use super::Resources;
 use super::checkpoint_turns::CheckpointTurns;
 use super::disk_load::DiskLoad;
-use crate::logs::Rounds;
+use super::rounds::Rounds;
 
 /// The limit on tails, batch positions and index blocks.
 const CACHE_BYTES_MAX: usize = 256 << 20;

@@ -6,7 +6,6 @@
 //! the background, before the journal's space is reused. What it cannot take is synced directly.
 
 mod directory;
-mod rounds;
 
 use std::sync::Arc;
 
@@ -15,9 +14,8 @@ use commitlog::{Journal, JournalStep};
 use io_api::{IoErrorKind, IoResult, IoSample, Tunable};
 
 use self::directory::DirectoryCommit;
-pub use self::rounds::JOURNALED_LOGS_MIN;
-pub(crate) use self::rounds::Rounds;
 use super::log_set::LogSet;
+pub use crate::budgets::rounds::JOURNALED_LOGS_MIN;
 use crate::context::Context;
 use crate::setup::Setup;
 

@@ -22,7 +22,6 @@ mod truncations;
 
 pub use self::config::{PartitionConfig, Syncs};
 pub(crate) use batches::{Batches, InvalidBatches};
-pub(crate) use group_commit::Rounds;
 pub use group_commit::{JOURNAL_BYTES_MAX, JOURNALED_LOGS_MIN};
 pub use log_set::{LogSet, NewLog};
 pub use managed_log::{ManagedLog, StoredLog};

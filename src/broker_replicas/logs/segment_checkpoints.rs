@@ -26,6 +26,8 @@ const INTERVALS_MIN: u64 = 2;
 const PER_INTERVAL_MIN: u64 = 20;
 /// A checkpoint takes about eight operations of the disk, so this is one per MiB.
 const WRITTEN_BYTES_PER_CHECKPOINT: u64 = 8 << 20;
+/// A saturated disk gets this fraction of them. A lasting overload must not stop them altogether.
+const SATURATED_DIVISOR: u32 = 4;
 const LOGS_PER_TURN: Tunable = Tunable::new("logs checked for checkpoints", 1, 512);
 
 /// One shard's part of the schedule.
@@ -115,7 +117,11 @@ impl SegmentCheckpoints {
             }
             if directory.turn_at.is_none() && !directory.planned.is_empty() {
                 let turns = &setup.budgets.logs.disks[usize::from(index)].checkpoints;
-                directory.turn_at = Some(turns.with(|it| it.reserve(now, directory.spacing)));
+                let spacing = match logs.scheduler.is_saturated(index) {
+                    true => directory.spacing * SATURATED_DIVISOR,
+                    false => directory.spacing,
+                };
+                directory.turn_at = Some(turns.with(|it| it.reserve(now, spacing)));
             }
             self.next_at = Instant::earliest([self.next_at, directory.turn_at]);
         }

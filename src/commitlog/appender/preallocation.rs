@@ -14,7 +14,7 @@ const AHEAD_SECONDS: u64 = 4;
 const RATE_WINDOW: Duration = Duration::from_millis(250);
 /// XFS reserves little behind a smaller file.
 const SMALL_FROM_BYTES: Tunable = Tunable::new("segment with small reservations", 100, 1 << 20);
-/// A small reservation is this fraction of its segment, so all together are below a default reserve.
+/// A small reservation is this fraction of its segment, so their sum is below a default reserve.
 const SMALL_DIVISOR: u64 = 128;
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 

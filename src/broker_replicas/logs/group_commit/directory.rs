@@ -9,7 +9,7 @@ use commitlog::{JournalBlock, JournalStep, MarkerId, PendingEntry, SyncNeed};
 use io_api::{FileEffect, IoResult, Tunable, Tuning};
 use shard_messages::{DiskSpace, Request};
 
-use super::rounds::{CROWD_LOGS, Caller, LogCounts, Outcomes, Rounds, Route, Usage};
+use crate::budgets::rounds::{CROWD_LOGS, Caller, LogCounts, Outcomes, Rounds, Route, Usage};
 use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
 use crate::logs::log_set::LogSet;

@@ -7,8 +7,8 @@ use base::Token;
 use io_api::FileEffect;
 use shard_messages::DiskSpace;
 
-use super::rounds::{CHOICE_PERIOD, SATURATED_ROUND_INTERVAL, SLOW_ROUND};
 use super::*;
+use crate::budgets::rounds::{CHOICE_PERIOD, SATURATED_ROUND_INTERVAL, SLOW_ROUND};
 use crate::logs::Batches;
 use crate::logs::testing::{TestLogs, batch, config, stamped};
 

@@ -81,7 +81,7 @@ impl Scheduler {
             budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
         };
         Self {
-            write_back: DirtyBudget::new(budgets, tuning),
+            write_back: DirtyBudget::new(budgets, tuning).on_shard(setup.shard, setup.data_shards),
             creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
             recoveries: FileWorkPacer::new(limit(RECOVERIES_MAX), slots(|it| &it.recoveries)),
             maintenance: FileWorkPacer::new(limit(MAINTAINED_MAX), slots(|it| &it.maintenance)),

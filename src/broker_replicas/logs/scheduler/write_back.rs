@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Loan, SharedMemory, SortedSet, Token};
+use base::{Duration, Instant, Loan, ShardId, SharedMemory, SortedSet, Token};
 use io_api::{Tunable, Tuning};
 
 use crate::budgets::{DiskBudgets, LogBudgets};
@@ -38,6 +38,8 @@ pub(crate) struct DirtyBudget {
     urgent_bytes: u64,
     write_backs_max: usize,
     run_bytes_min: u64,
+    /// Shifts the sizes of the first runs against those of the other shards.
+    phase: u16,
     /// The time of the last [`Self::start_due`], which ends every turn.
     now: Instant,
     /// Whether any directory blocks producers. It keeps lookups off the fast path.
@@ -141,10 +143,10 @@ struct Account {
 
 /// Logs with equal traffic would all be due at once, so the first run of each has another size.
 #[cold]
-fn first_run_bytes(log: Token, run_bytes: u64) -> u64 {
+fn first_run_bytes(log: Token, phase: u16, run_bytes: u64) -> u64 {
     /// Its multiples are spread evenly over 16 bits.
     const GOLDEN_RATIO: u16 = 40_503;
-    let fraction = u64::from((log.index() as u16).wrapping_mul(GOLDEN_RATIO));
+    let fraction = u64::from((log.index() as u16).wrapping_mul(GOLDEN_RATIO).wrapping_add(phase));
     run_bytes.div_ceil(4) + ((run_bytes * fraction) >> u16::BITS)
 }
 
@@ -156,9 +158,14 @@ impl DirtyBudget {
             urgent_bytes: budgets.even_dirty_bytes / 2,
             write_backs_max: WRITE_BACKS_MAX.count(tuning),
             run_bytes_min: (budgets.dirty_bytes_max / RUNS_PER_CAP_MIN).clamp(1, RUN_BYTES_MIN),
+            phase: 0,
             now: Instant::ZERO,
             has_backlog: false,
         }
+    }
+
+    pub(super) fn on_shard(self, shard: ShardId, shards: u16) -> Self {
+        Self { phase: (u16::MAX / shards.max(1)).wrapping_mul(shard.0), ..self }
     }
 
     pub(crate) fn has_backlog(&self) -> bool {
@@ -244,7 +251,7 @@ impl DirtyBudget {
         }
         if bytes > 0 && !std::mem::replace(&mut account.is_listed, true) {
             disk.dirty.push_back(log);
-            account.run_bytes = first_run_bytes(log, self.run_bytes_min);
+            account.run_bytes = first_run_bytes(log, self.phase, self.run_bytes_min);
         }
         if bytes >= account.run_bytes
             && bytes > 0

@@ -11,15 +11,15 @@ use shard_messages::DiskSpace;
 
 /// The journal is used once this number of logs wait at the same time.
 pub const JOURNALED_LOGS_MIN: Tunable = Tunable::new("journaled logs", 1, CROWD_LOGS as u32);
-pub(super) const CROWD_LOGS: usize = 4;
+pub(crate) const CROWD_LOGS: usize = 4;
 /// A choice for or against the journal, or for an interval between rounds, holds for this time.
-pub(super) const CHOICE_PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const CHOICE_PERIOD: Duration = Duration::from_secs(1);
 /// The least time between rounds while the CPUs are saturated. Each round causes thread switches
 /// and acknowledgements, which then delay the records more than waiting for a larger round does.
-pub(super) const SATURATED_ROUND_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const SATURATED_ROUND_INTERVAL: Duration = Duration::from_millis(5);
 /// A round that takes this long shows a saturated disk. The same interval then applies, because
 /// rounds without a pause would use up the operations that the disk needs to catch up.
-pub(super) const SLOW_ROUND: Duration = Duration::from_millis(20);
+pub(crate) const SLOW_ROUND: Duration = Duration::from_millis(20);
 /// Logs of all shards that sync their segments at a time to free the journal.
 const RELEASING_LOGS_MAX: Tunable = Tunable::new("releasing logs", 1, 32);
 /// The ring grows until a lap takes this long for each log that depends on it. A log is synced
@@ -61,36 +61,36 @@ struct Member {
 
 /// What a shard's logs need from the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Usage {
-    pub(super) logs: LogCounts,
+pub(crate) struct Usage {
+    pub(crate) logs: LogCounts,
     /// The position of the oldest entry that must not be overwritten.
-    pub(super) oldest: Option<u64>,
+    pub(crate) oldest: Option<u64>,
     /// The same among the logs that are not being synced yet.
-    pub(super) next_to_release: Option<u64>,
+    pub(crate) next_to_release: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LogCounts {
+pub(crate) struct LogCounts {
     /// They wait for a round or a sync. A shard counts up to [`CROWD_LOGS`].
-    pub(super) waiting: usize,
+    pub(crate) waiting: usize,
     /// They have entries that are not synced in their segments.
-    pub(super) dependent: usize,
+    pub(crate) dependent: usize,
     /// They are being synced to free the journal.
-    pub(super) releasing: usize,
+    pub(crate) releasing: usize,
 }
 
 /// The shard that calls, and what it knows.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Caller {
-    pub(super) shard: ShardId,
-    pub(super) now: Instant,
-    pub(super) space: DiskSpace,
-    pub(super) is_cpu_saturated: bool,
+pub(crate) struct Caller {
+    pub(crate) shard: ShardId,
+    pub(crate) now: Instant,
+    pub(crate) space: DiskSpace,
+    pub(crate) is_cpu_saturated: bool,
 }
 
 /// How the waiting logs become durable.
 #[derive(Debug)]
-pub(super) enum Route {
+pub(crate) enum Route {
     /// Through entries in this block, as far as it has room.
     Journal(JournalBlock),
     Segments,
@@ -100,24 +100,24 @@ pub(super) enum Route {
 
 /// What the caller must do for all shards.
 #[derive(Debug, Default)]
-pub(super) struct Duties {
-    pub(super) effect: Option<FileEffect<JournalStep>>,
+pub(crate) struct Duties {
+    pub(crate) effect: Option<FileEffect<JournalStep>>,
     /// When to call again, to start a round.
-    pub(super) postponed_until: Option<Instant>,
+    pub(crate) postponed_until: Option<Instant>,
     /// The shard whose [`Usage::next_to_release`] is due. The caller notifies it, or syncs that log
     /// if it is its own.
-    pub(super) releaser: Option<ShardId>,
+    pub(crate) releaser: Option<ShardId>,
 }
 
 /// The numbers of the latest round that has ended, and of the latest that a full disk has refused.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Outcomes {
-    pub(super) ended: u64,
-    pub(super) refused: u64,
+pub(crate) struct Outcomes {
+    pub(crate) ended: u64,
+    pub(crate) refused: u64,
 }
 
 impl Rounds {
-    pub(super) fn new(journal: Journal, shards: u16, tuning: Tuning) -> Self {
+    pub(crate) fn new(journal: Journal, shards: u16, tuning: Tuning) -> Self {
         Self {
             journal,
             members: vec![Member::default(); shards.into()],
@@ -136,20 +136,20 @@ impl Rounds {
     }
 
     #[cfg(test)]
-    pub(super) fn journal(&mut self) -> &mut Journal {
+    pub(crate) fn journal(&mut self) -> &mut Journal {
         &mut self.journal
     }
 
-    pub(super) fn started_at(&self) -> Option<Instant> {
+    pub(crate) fn started_at(&self) -> Option<Instant> {
         self.started_at
     }
 
-    pub(super) fn outcomes(&self) -> Outcomes {
+    pub(crate) fn outcomes(&self) -> Outcomes {
         self.outcomes
     }
 
     /// The position of a block stays reserved until the caller's next [`Self::advance`].
-    pub(super) fn route(&mut self, caller: Caller, mut usage: Usage) -> Route {
+    pub(crate) fn route(&mut self, caller: Caller, mut usage: Usage) -> Route {
         usage.oldest.get_or_insert(self.journal.head());
         self.set_usage(caller.shard, usage);
         if self.logs.waiting >= JOURNALED_LOGS_MIN.count(self.tuning) {
@@ -168,7 +168,7 @@ impl Rounds {
     }
 
     /// Returns the number of the block's round, unless other shards have taken the room meanwhile.
-    pub(super) fn add(&mut self, shard: ShardId, block: JournalBlock) -> Option<u64> {
+    pub(crate) fn add(&mut self, shard: ShardId, block: JournalBlock) -> Option<u64> {
         self.journal.add(block).then(|| {
             self.members[usize::from(shard.0)].is_in_next_round = true;
             self.started + 1
@@ -176,7 +176,7 @@ impl Rounds {
     }
 
     /// Takes the caller's usage, and starts what is due. A full disk gets the journal's space back.
-    pub(super) fn advance(&mut self, caller: Caller, usage: Usage) -> Duties {
+    pub(crate) fn advance(&mut self, caller: Caller, usage: Usage) -> Duties {
         self.set_usage(caller.shard, usage);
         if self.is_closed {
             return Duties::default();
@@ -197,7 +197,7 @@ impl Rounds {
     }
 
     /// Like [`Journal::on_done`]. At the end of a round, it lists the other shards to notify.
-    pub(super) fn on_file(
+    pub(crate) fn on_file(
         &mut self,
         (writer, now): (ShardId, Instant),
         (step, result): (JournalStep, IoResult<()>),
@@ -230,18 +230,18 @@ impl Rounds {
         result
     }
 
-    pub(super) fn on_notified(&mut self, shard: ShardId) -> Outcomes {
+    pub(crate) fn on_notified(&mut self, shard: ShardId) -> Outcomes {
         self.members[usize::from(shard.0)].is_notified = false;
         self.outcomes
     }
 
     /// Starts no further round. Every shard is about to close its logs, which syncs them.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_closed = true;
     }
 
     /// Ends no further round, and leaves the journal as it is for the next start.
-    pub(super) fn fail(&mut self) {
+    pub(crate) fn fail(&mut self) {
         (self.is_closed, self.has_failed) = (true, true);
     }
 
