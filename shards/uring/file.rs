@@ -87,7 +87,7 @@ pub enum Residency {
     Cold,
     /// A write or resize holds a lock that a read would wait for.
     Locked,
-    /// The kernel cannot tell on this file system.
+    /// The kernel cannot report it on this file system.
     Unknown,
 }
 

@@ -18,7 +18,7 @@ const ADVICE_BYTES: usize = 128 << 10;
 /// A file that was written this recently is likely to be written again.
 const ACTIVE_FOR: Duration = Duration::from_secs(10);
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(100);
-/// Polling cannot tell a failed read from a slow one, so a blocking read follows after this time.
+/// A failed read looks like a slow one when polled, so a blocking read follows after this time.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl OpenFile {

@@ -94,7 +94,7 @@ pub(crate) enum Route {
     /// Through entries in this block, as far as it has room.
     Journal(JournalBlock),
     Segments,
-    /// The log directory has failed, and the caller will soon be told.
+    /// The log directory has failed, and the caller will soon be notified.
     Offline,
 }
 

@@ -16,6 +16,7 @@ use io_api::{IoErrorKind, IoResult, IoSample, Tunable};
 use self::directory::DirectoryCommit;
 use super::log_set::LogSet;
 pub use crate::budgets::rounds::JOURNALED_LOGS_MIN;
+use crate::budgets::rounds::Rounds;
 use crate::context::Context;
 use crate::setup::Setup;
 

@@ -82,7 +82,7 @@ impl Block {
     }
 
     /// Adds the entries of a block that has merged no other. Only its last page is copied, so that
-    /// the two blocks are padded once. Entries that are split anew can take one more page.
+    /// the two blocks are padded once. Entries that are split again can take one more page.
     pub(super) fn merge(&mut self, other: Self) {
         let mut pages = Bytes::from(other.bytes);
         let last = pages.split_off(other.page_start);

@@ -23,7 +23,7 @@ impl Log {
         self.producers.count()
     }
 
-    /// Whether [`Log::write_checkpoint`] would start one. A checkpoint also stands for the earlier
+    /// Whether [`Log::write_checkpoint`] would start one. A checkpoint also covers the earlier
     /// segments and the leader epochs, so those must be durable.
     pub fn can_write_checkpoint(&self) -> bool {
         self.lifecycle.is_idle()

@@ -37,7 +37,7 @@ pub(super) struct DirectoryCommit {
     needed: VecDeque<(u64, Token)>,
     /// Those that precede `needed`, and whose logs are being synced.
     releasing: Vec<(u64, Token)>,
-    /// What `rounds` was last told. A turn that changes nothing does not take the lock.
+    /// The last report to `rounds`. A turn that changes nothing does not take the lock.
     reported: Option<(Usage, DiskSpace)>,
     /// Whether this shard has an effect of the journal in flight.
     is_writing: bool,
