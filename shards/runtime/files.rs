@@ -255,9 +255,10 @@ impl Files {
                 let Some(length) = whole_pages(position, length) else {
                     return ctx.done(owner, token, Ok(()));
                 };
-                self.busy_mut(&file).on_write_back_started();
+                let begin = self.busy_mut(&file).on_write_back_queued();
                 let throttle = Arc::clone(self.workers.disks.throttle(disk));
                 let write_back = move |shared: &Shared| {
+                    begin();
                     let failed = |error| jobs::sync_error(WRITE_BACK, &file.path(), &error);
                     let range = position..position + u64::from(length);
                     let write = |position, length| open.write_back(position, length);

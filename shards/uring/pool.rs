@@ -155,6 +155,11 @@ impl JobQueue {
         self.add(|queue| queue.ready.push_back((None, job)));
     }
 
+    /// The job starts before those that are waiting.
+    pub fn submit_first(&self, job: Job) {
+        self.add(|queue| queue.ready.push_front((None, job)));
+    }
+
     /// The jobs of one `sequence` run one at a time, in order. Sequences take turns.
     pub fn submit_in_sequence(&self, sequence: usize, jobs: impl IntoIterator<Item = Job>) {
         let mut jobs = jobs.into_iter();
@@ -375,6 +380,17 @@ mod tests {
         drop(stalled);
         assert_eq!((17..100).map(|_| next()).max(), Some(99));
         assert_eq!(pool.0.lock().threads, 17);
+    }
+
+    #[test]
+    fn an_urgent_job_overtakes_the_waiting_ones() {
+        let (pool, (log, started)) = (pool(&[1]), channel());
+        let (queue, next) = (pool.queue(0), || started.recv_timeout(TIMEOUT).unwrap());
+        let stalled = [0, 1].map(|id| stall(&queue, id, &log));
+        assert_eq!(next(), 0);
+        queue.submit_first(stalling(2, &log).0);
+        drop(stalled);
+        assert_eq!([next(), next()], [2, 1]);
     }
 
     #[test]

@@ -232,6 +232,7 @@ impl Appender {
         self.preallocation.record_write(now.mono, write.bytes);
         let end = position + u64::from(write.bytes);
         if !self.is_preallocation_disabled
+            && segments.is_active(index)
             && let Some(reserved) = self.preallocation.reserve(end, segment_bytes)
         {
             allocate(&file, position..reserved, false, out);
@@ -326,7 +327,7 @@ impl Appender {
         self.is_preallocation_disabled = !may_preallocate;
         if !may_preallocate && self.speculation == Speculation::Allowed {
             self.speculation = Speculation::Prevented;
-            self.preallocation.assume_allocated();
+            self.preallocation.assume_speculation();
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use io_api::{FileEffect, IoResult, Token};
 
@@ -17,6 +19,8 @@ pub(super) struct BusyFile {
     /// The first effect that has to wait, and all later ones.
     waiting: VecDeque<(MachineId, FileEffect<Token>)>,
     write_backs: u32,
+    /// Those of them that have left the queue of the disk threads.
+    running_write_backs: Option<Arc<AtomicU32>>,
     /// Syncs that succeeded during a write-back. The kernel reports a write error to only one of
     /// the two, so these await the write-back's result.
     synced: Vec<(MachineId, Token)>,
@@ -51,23 +55,31 @@ impl BusyFile {
         self.reads.swap_remove(index.expect("the read was started"));
     }
 
-    pub(super) fn on_write_back_started(&mut self) {
+    /// Returns what the disk thread must call first. A sync does not wait for a write-back that is
+    /// still queued, because that cannot have taken its error.
+    pub(super) fn on_write_back_queued(&mut self) -> impl FnOnce() + Send + use<> {
         self.write_backs += 1;
+        let running = Arc::clone(self.running_write_backs.get_or_insert_default());
+        move || _ = running.fetch_add(1, Ordering::SeqCst)
+    }
+
+    fn is_writing_back(&self) -> bool {
+        self.running_write_backs.as_ref().is_some_and(|it| it.load(Ordering::SeqCst) > 0)
     }
 
     /// Returns the syncs that end with this result.
     pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<(MachineId, Token)> {
         self.write_backs -= 1;
-        let is_known = result.is_err() || self.write_backs == 0;
+        self.running_write_backs.iter().for_each(|it| _ = it.fetch_sub(1, Ordering::SeqCst));
+        let is_known = result.is_err() || !self.is_writing_back();
         if is_known { std::mem::take(&mut self.synced) } else { Vec::new() }
     }
 
     /// Returns whether a successful sync must wait for [`Self::on_written_back`].
     pub(super) fn defers_sync(&mut self, owner: MachineId, token: Token) -> bool {
-        if self.write_backs > 0 {
-            self.synced.push((owner, token));
-        }
-        self.write_backs > 0
+        let defers = self.is_writing_back();
+        self.synced.extend(defers.then_some((owner, token)));
+        defers
     }
 
     /// Whether the effect would overtake a change, or change what a read in flight returns.
@@ -99,10 +111,20 @@ mod tests {
         for (first, expected) in [(Ok(()), [vec![], vec![sync]]), (failure, [vec![sync], vec![]])] {
             let mut busy = BusyFile::default();
             assert!(!busy.defers_sync(sync.0, sync.1));
-            (0..2).for_each(|_| busy.on_write_back_started());
+            (0..2).for_each(|_| busy.on_write_back_queued()());
             assert!(busy.defers_sync(sync.0, sync.1) && !busy.is_idle());
             assert_eq!([first, Ok(())].map(|result| busy.on_written_back(&result)), expected);
             assert!(busy.is_idle());
         }
+    }
+
+    #[test]
+    fn a_sync_does_not_wait_for_a_queued_write_back() {
+        let mut file = BusyFile::default();
+        let begin = file.on_write_back_queued();
+        assert!(!file.defers_sync(0, Token::NONE));
+        begin();
+        assert!(file.defers_sync(0, Token::NONE));
+        assert_eq!(file.on_written_back(&Ok(())).len(), 1);
     }
 }

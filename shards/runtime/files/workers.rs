@@ -28,6 +28,8 @@ pub(super) struct Workers {
     /// The turn's jobs for [`QueueKind::Paths`] and from [`Self::submit_batched`]. Threads
     /// would otherwise wake up, preempt the core and sleep again for each short job.
     batched: Vec<(DiskQueue, uring::Job)>,
+    /// The queue of each job from [`Self::submit_first`] that waits for room.
+    waiting_first: Vec<DiskQueue>,
     inbox: Arc<Inbox>,
 }
 
@@ -55,6 +57,7 @@ impl Workers {
             results,
             jobs_in_flight: 0,
             batched: Vec::new(),
+            waiting_first: Vec::new(),
             inbox: Arc::new(Inbox { sender, is_notified: AtomicBool::new(false), shared, thread }),
         }
     }
@@ -66,11 +69,17 @@ impl Workers {
         }
     }
 
-    /// Like [`Self::submit`], but ahead of the jobs that wait for room.
+    /// Like [`Self::submit`], but ahead of the waiting jobs of all shards.
     pub(super) fn submit_first(&mut self, queue: DiskQueue, job: Job, now: Instant) {
-        if let Some(job) = self.queues.admit_first(queue, job, now) {
-            self.start(queue, job);
+        match self.queues.admit_first(queue, job, now) {
+            Some(job) => self.start_first(queue, job),
+            None => self.waiting_first.push(queue),
         }
+    }
+
+    fn start_first(&mut self, queue: DiskQueue, job: Job) {
+        let job = self.prepare(queue, job);
+        self.threads_of(queue).submit_first(job);
     }
 
     /// Like [`Self::submit`], for short jobs that may run one after another.
@@ -98,7 +107,12 @@ impl Workers {
         let (queue, result) = self.results.try_recv().ok()?;
         self.jobs_in_flight -= 1;
         if let Some(job) = self.queues.complete(queue, now) {
-            self.start(queue, job);
+            if let Some(index) = self.waiting_first.iter().position(|it| *it == queue) {
+                self.waiting_first.swap_remove(index);
+                self.start_first(queue, job);
+            } else {
+                self.start(queue, job);
+            }
         }
         Some((queue, result))
     }

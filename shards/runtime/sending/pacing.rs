@@ -12,6 +12,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// What a connection has sent beyond this since its last miss was cached anyway.
 const CHARGED_BYTES_MAX: u64 = 4 << 20;
+/// The limit of a disk leaves each connection this rate, also for a response of many small slices.
+const DISK_LIMITED_RATE_MIN: u64 = 2 << 20;
 
 /// A connection's file bytes since its last cache miss.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,7 +80,8 @@ impl ColdReadPacer {
         let mut due_at = progress.missed_at + Duration::from_nanos(nanos);
         let reserved_at = *progress.reserved_at.get_or_insert_with(reserve);
         if now < reserved_at && now < progress.missed_at + IDLE_AFTER {
-            due_at = due_at.max(reserved_at);
+            let longest = Duration::from_nanos(bytes * 1_000_000_000 / DISK_LIMITED_RATE_MIN);
+            due_at = due_at.max(reserved_at.min(progress.missed_at + longest));
         }
         if now < due_at {
             self.postponed.set(due_at, connection);
@@ -146,9 +149,12 @@ mod tests {
         let (mut pacer, mut progress) = (ColdReadPacer::default(), ColdProgress::default());
         let key = (0, SocketId(Token::NONE));
         assert!(pacer.admit(at(0), key, &mut progress, || at(20)));
+        progress.on_sent(256 << 10);
         assert!(!pacer.admit(at(1), key, &mut progress, || at(40)));
         assert_eq!([39, 40].map(|ms| pacer.next_resumed(at(ms))), [None, Some(key)]);
         assert!(pacer.admit(at(40), key, &mut progress, || at(60)));
+        progress.on_sent(20_000);
+        assert!(pacer.admit(at(50), key, &mut progress, || at(165)), "a small slice waits less");
     }
 
     #[test]

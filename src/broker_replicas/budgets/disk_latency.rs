@@ -46,7 +46,7 @@ pub(crate) struct DiskLatency {
     read_rate: f64,
     read_at: Instant,
     calm_at: Instant,
-    /// For how long the disk has been slow at the lowest limits.
+    /// For how long the disk has been slow in total, since the limits became the lowest.
     slow_at_floor: Duration,
     /// For how long it has been slow, or has had write-backs waiting.
     queued: Duration,
@@ -120,7 +120,11 @@ impl DiskLatency {
         let (requests, rate) =
             (self.requests.unwrap_or(REQUESTS_INITIAL), self.read_rate.max(floor));
         let is_at_floor = requests < 2.0 && (reached == 0.0 || rate <= floor && floor > 0.0);
-        self.learn_base(latency, observed, is_slow && is_at_floor && now >= self.behind_until);
+        self.learn_base(
+            latency,
+            observed * u32::from(is_slow),
+            is_at_floor && now >= self.behind_until,
+        );
         if is_slow {
             self.calm_at = now + CALM_AFTER;
             self.requests = Some((requests * DECREASE).max(1.0));
@@ -137,10 +141,10 @@ impl DiskLatency {
     }
 
     /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
-    fn learn_base(&mut self, latency: Duration, observed: Duration, is_slow_at_floor: bool) {
+    fn learn_base(&mut self, latency: Duration, slow_for: Duration, is_at_floor: bool) {
         self.base -= self.base.saturating_sub(latency) / BASE_DECAY_DIVISOR;
         self.slow_at_floor =
-            if is_slow_at_floor { self.slow_at_floor + observed } else { Duration::ZERO };
+            if is_at_floor { self.slow_at_floor + slow_for } else { Duration::ZERO };
         if self.slow_at_floor >= REBASE_AFTER {
             (self.base, self.slow_at_floor) = (latency, Duration::ZERO);
         }

@@ -67,7 +67,7 @@ impl Preallocation {
     /// Like [`Self::reserve`], under [`Speculation::Prevented`]. Also returns whether the file
     /// system may have a reservation of its own, which must be freed first.
     pub(super) fn reserve_small(&mut self, end: u64, tuning: Tuning) -> Option<(u64, bool)> {
-        if self.is_refused || end <= self.allocated_to.max(SMALL_FROM_BYTES.get(tuning).into()) {
+        if end <= self.allocated_to.max(SMALL_FROM_BYTES.get(tuning).into()) {
             return None;
         }
         self.allocated_to = end + SMALL_BYTES_MAX.min(end / SMALL_DIVISOR);
@@ -84,8 +84,16 @@ impl Preallocation {
         self.allocated_to = self.allocated_to.max(1);
     }
 
+    /// The file system reserves space only behind a file that has been written.
+    pub(super) fn assume_speculation(&mut self) {
+        if self.window_start > Instant::ZERO {
+            self.assume_allocated();
+        }
+    }
+
     pub(super) fn set_refused(&mut self, is_refused: bool) {
         self.is_refused = is_refused;
+        self.is_trimmed &= !is_refused;
     }
 
     /// A new segment tries again, since the disk may have space by now.

@@ -132,6 +132,10 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         if index.stored() == EntryCounts::default() || index.entries() == files.entries() {
+            if index.entries().times == 0 {
+                // If the file was deleted, new entries take the places of those of a checkpoint.
+                self.checkpoints.invalidate_above(files.base);
+            }
             index.release(index.entries());
             return self.load_end(now, files, index, out);
         }

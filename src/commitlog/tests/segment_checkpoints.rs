@@ -204,6 +204,13 @@ fn a_checkpoint_beside_other_files_is_removed_unused() {
 }
 
 #[test]
+fn a_clean_start_without_the_time_index_removes_the_checkpoints() {
+    let mut disk = checkpointed(LogConfig::default()).close();
+    disk.files.remove(&Bench::path("00000000000000000000.timeindex"));
+    assert!(offsets(&Bench::open(disk, LogConfig::default(), clean()).disk).is_empty());
+}
+
+#[test]
 fn no_checkpoint_follows_a_failed_sync_or_a_refused_write() {
     for (failing, state) in [
         (("sync", IoErrorKind::Other), LogState::Failed),
