@@ -23,6 +23,9 @@ const VERSION: i16 = 11;
 const BATCHES_PER_ROUND: i32 = 270;
 /// The time after which that many get their checkpoint.
 const ROUND_MS: u64 = 2_000;
+/// It is ahead of the markers' time, which would roll the segment and end the time index.
+const FIRST_TIMESTAMP: i64 = 4_000_000_000_000;
+const ANY_TIMESTAMP: (&str, &str) = ("message.timestamp.after.max.ms", "4000000000000");
 
 fn name_of(path: &Path) -> Option<CheckpointName> {
     CheckpointName::parse(path.file_name()?.to_str()?)
@@ -38,7 +41,7 @@ fn batch(number: i32, bytes: usize) -> Batch {
     let builder =
         BatchBuilder::new(Offset(0), Compression::None).producer(id, ProducerEpoch(0), number / 3);
     let mut builder = if id.0 == 0 { builder.transactional() } else { builder };
-    let (timestamp, value) = (1_000 + i64::from(number), vec![1; bytes]);
+    let (timestamp, value) = (FIRST_TIMESTAMP + i64::from(number), vec![1; bytes]);
     builder.append(&NewRecord { timestamp, value: Some(&value), ..NewRecord::default() });
     builder.build()
 }
@@ -72,7 +75,7 @@ fn after_rounds(rounds: i32) -> Cluster {
         ("metadata.max.idle.interval.ms", "0"),
         ("broker.session.timeout.ms", "3000"),
     ]);
-    cluster.create_topic("t", &[0], &[("index.interval.bytes", "0"), ("retention.ms", "-1")]);
+    cluster.create_topic("t", &[0], &[("index.interval.bytes", "0"), ANY_TIMESTAMP]);
     for number in 0..rounds * BATCHES_PER_ROUND {
         if number % BATCHES_PER_ROUND == 0 && number > 0 {
             cluster.run_ms(ROUND_MS);
@@ -177,7 +180,7 @@ fn all_shards_share_one_rate_and_the_largest_logs_go_first() {
     let spec = NodeSpec { data_shards: 8, ..NodeSpec::new(true, true) };
     let mut cluster = Cluster::of([RealNode::new(&[spec], 0, &[FIRST_DIRECTORY], [])]);
     cluster.start_all(1);
-    cluster.create_partitions("t", &[&[0][..]; LOGS as usize], &[("retention.ms", "-1")]);
+    cluster.create_partitions("t", &[&[0][..]; LOGS as usize], &[ANY_TIMESTAMP]);
     for index in 0..LOGS {
         produce(&mut cluster, index, &batch(1, 220_000 + 10 * index as usize));
     }
