@@ -407,7 +407,8 @@ impl FetchLane {
         let (bytes, received) = stream.next_request(memory);
         let fetch = wire::fetch_request(cx.setup, broker_epoch, self.session.last_update());
         let max_bytes = fetch.max_bytes.min(bytes as i32);
-        Some(ReplicaFetch { max_bytes, received: Some(received), ..fetch })
+        let min_bytes = if stream.may_wait(now) { fetch.min_bytes } else { 0 };
+        Some(ReplicaFetch { min_bytes, max_bytes, received: Some(received), ..fetch })
     }
 
     /// Takes the stream's id, or `None` if the connection could not send its request.

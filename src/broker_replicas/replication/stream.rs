@@ -13,6 +13,10 @@ use crate::fetch_memory::{Allowance, FetchMemory};
 use crate::inter_broker::RequestId;
 use crate::replicas::StreamedLogs;
 
+/// Each request restarts the leader's wait. After this time without a response, one must not wait,
+/// or frequent changes of idle partitions would make a healthy leader look silent.
+const UNANSWERED_TIME_MAX: Duration = Duration::from_millis(500);
+
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     /// Set by the first request.
@@ -21,6 +25,8 @@ pub(super) struct Stream {
     requests: u32,
     /// Counts the responses, and wraps.
     responses: u32,
+    /// When the first request after the last response was sent.
+    unanswered_since: Option<Instant>,
     /// The partitions whose results are applied. Any other needs a restart.
     cursors: RecentMap<PartitionKey, Cursor>,
     /// The latest request that has started a partition.
@@ -104,6 +110,7 @@ impl Stream {
         wait: Duration,
     ) {
         self.responses = self.responses.wrapping_add(1);
+        self.unanswered_since = None;
         self.unconfirmed += 1;
         if self.unconfirmed == 1 {
             self.deadline = now + wait;
@@ -336,6 +343,12 @@ impl Stream {
         self.started_in = since;
         session.restart(key);
         Some(expected)
+    }
+
+    /// Whether the request that is being sent may wait at the leader.
+    #[inline]
+    pub(super) fn may_wait(&mut self, now: Instant) -> bool {
+        now < *self.unanswered_since.get_or_insert(now) + UNANSWERED_TIME_MAX
     }
 
     /// Numbers a request. Returns its byte limit, and the count of responses that it confirms.

@@ -64,6 +64,19 @@ fn load_and_distance_cause_no_demotion() {
 }
 
 #[test]
+fn frequent_changes_of_idle_partitions_do_not_make_their_leader_look_silent() {
+    let mut cluster = cluster(&[]);
+    cluster.create_partitions("idle", &[&[0, 1, 2][..]; 8], &[]);
+    cluster.run_ms(3_000);
+    let start = cluster.now();
+    while cluster.ms_since(start) < 15_000 {
+        cluster.move_leader("idle", &[0, 2, 1]);
+        cluster.move_leader("idle", &[0, 1, 2]);
+        assert_eq!(cluster.leader("orders", 0), 0);
+    }
+}
+
+#[test]
 fn without_demotion_a_write_exceeds_its_bound() {
     let options = Options { planted: Some(PlantedFault::NeverDemotes), ..Options::default() };
     let violation = run_with(Focus::Degraded, options).outcome.unwrap_err();
