@@ -107,15 +107,19 @@ fn recovered(rounds: i32, point: CrashPoint, scans_everything: bool) -> Outcome 
     restart(&mut cluster);
     let stored = batches(&cluster.fetch("t", 0));
     let end = stored.last().map_or(Offset(0), |it| it.header().next_offset());
-    assert!(found.iter().all(|it| name_of(it).unwrap().offset <= end), "{point:?}");
+    assert!(found.iter().all(|it| name_of(it).is_some_and(|name| name.offset <= end)), "{point:?}");
     let count = stored.iter().filter(|it| !it.header().is_control()).count() as i32;
     let retried = (count - 18).max(0)..count;
     let responses = retried.map(|it| produce(&mut cluster, 0, &batch(it, 250))).collect();
     cluster.stop(0);
     let disk = cluster.world().disk(0);
-    let is_compared = |it: &PathBuf| it.parent().unwrap().ends_with("t-0") && name_of(it).is_none();
+    let is_compared =
+        |it: &PathBuf| it.parent().is_some_and(|log| log.ends_with("t-0")) && name_of(it).is_none();
     let files = disk.files().into_iter().filter(is_compared);
-    (responses, files.map(|it| (it.clone(), disk.peek(&it).unwrap().to_vec())).collect())
+    (
+        responses,
+        files.map(|it| (it.clone(), disk.peek(&it).expect("it was listed").to_vec())).collect(),
+    )
 }
 
 #[test]
