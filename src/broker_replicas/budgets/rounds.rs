@@ -26,6 +26,7 @@ const RELEASING_LOGS_MAX: Tunable = Tunable::new("releasing logs", 1, 32);
 /// twice per lap, so that makes 50 syncs per second.
 const LAP_MS_PER_LOG: u64 = 40;
 const LAP_MS_MIN: u64 = 4_000;
+const SYNCS_PER_LAP: u64 = 2;
 
 /// The journal of a log directory, and the part that each shard has in it.
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub(crate) struct Rounds {
     outcomes: Outcomes,
     /// The shard that has a timer for the next round.
     postponed_by: Option<ShardId>,
+    /// The head of the journal when a log last began a sync to free it.
+    released_at: u64,
     slow_until: Instant,
     crowded_until: Instant,
     /// The journal is not used until this time, because the disk has refused a write.
@@ -126,6 +129,7 @@ impl Rounds {
             started_at: None,
             outcomes: Outcomes::default(),
             postponed_by: None,
+            released_at: 0,
             slow_until: Instant::ZERO,
             crowded_until: Instant::ZERO,
             refused_until: Instant::ZERO,
@@ -175,7 +179,7 @@ impl Rounds {
         })
     }
 
-    /// Takes the caller's usage, and starts what is due. A full disk gets the journal's space back.
+    /// Takes the caller's usage, and starts what is due. On a full disk it removes the journal.
     pub(crate) fn advance(&mut self, caller: Caller, usage: Usage) -> Duties {
         self.set_usage(caller.shard, usage);
         if self.is_closed {
@@ -282,6 +286,9 @@ impl Rounds {
             members.filter_map(|(shard, it)| Some((it.usage.next_to_release?, shard))).min()?;
         let is_due = self.may_release(caller, position)
             && (shard == caller.shard || self.members[usize::from(shard.0)].notify());
+        if is_due && shard == caller.shard {
+            self.released_at = self.journal.head();
+        }
         is_due.then_some(shard)
     }
 
@@ -291,10 +298,17 @@ impl Rounds {
             // The log can get further entries at this position, which its sync would not cover.
             _ if position == self.journal.head() => 0,
             _ if !self.has_space(caller) => usize::MAX,
-            ..50 => 0,
-            percent => 1 << ((percent.clamp(65, 100) - 65) / 5),
+            ..20 => 0,
+            20..65 => usize::from(self.is_release_turn()),
+            percent => 1 << ((percent.min(100) - 65) / 5),
         };
         !self.is_closed && self.logs.releasing < logs_max.min(RELEASING_LOGS_MAX.count(self.tuning))
+    }
+
+    /// Logs with equal traffic would all be due at once, so their syncs are spread over the lap.
+    fn is_release_turn(&self) -> bool {
+        let syncs = SYNCS_PER_LAP * self.logs.dependent.max(1) as u64;
+        self.journal.head() - self.released_at >= self.journal.capacity() / syncs
     }
 
     fn has_space(&self, caller: Caller) -> bool {

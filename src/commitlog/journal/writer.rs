@@ -111,6 +111,11 @@ impl Journal {
         self.head
     }
 
+    /// The bytes of one lap.
+    pub fn capacity(&self) -> u64 {
+        self.capacity
+    }
+
     /// How much of the capacity has been used since `position`.
     pub fn percent_used_since(&self, position: u64) -> u64 {
         (self.head - position) * 100 / self.capacity

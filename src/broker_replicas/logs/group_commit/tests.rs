@@ -179,17 +179,25 @@ fn few_logs_and_large_writes_are_not_written_twice() {
 fn segments_are_synced_before_the_journal_is_reused_and_while_it_is_full() {
     let mut test = Test::warm(100);
     test.set_capacity(72 << 10);
-    for _ in 0..3 {
-        // A round takes 12 KiB.
-        (0..2).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));
-        assert_eq!(test.commit(10), syncs(1, 100, 1));
+    // A round takes 12 KiB.
+    for segment_syncs in [0, 1, 1, 98] {
+        assert_eq!(test.commit(10), syncs(1, segment_syncs, 1));
     }
     let overfull = test.commit(20_000);
     assert!(overfull.segment_syncs >= 97 && overfull.syncs_in_flight_max <= 33, "{overfull:?}");
 }
 
 #[test]
-fn a_full_disk_gets_the_space_of_the_journal_back() {
+fn the_syncs_of_logs_with_equal_traffic_are_spread_over_a_lap() {
+    let mut test = Test::warm(10);
+    // A lap takes 100 rounds.
+    test.set_capacity(400 << 10);
+    let synced = Vec::from_iter((0..300).map(|_| test.commit(10).segment_syncs));
+    assert!(synced[100..].chunks(5).all(|it| it.iter().sum::<usize>() == 1), "{synced:?}");
+}
+
+#[test]
+fn a_full_disk_removes_the_journal() {
     for is_refused in [false, true] {
         let mut test = Test::warm(10);
         test.commit(10);
