@@ -43,6 +43,11 @@ impl WriteBack {
         self.in_flight.is_some()
     }
 
+    /// Whether a write-back is in flight, and a segment has dirty bytes below a file position.
+    pub(crate) fn is_writing_below(&self, segments: &Segments, end: (Offset, u32)) -> bool {
+        self.is_in_flight() && self.clean_to < self.log_position(segments, end)
+    }
+
     /// Whether every rolled segment is on the disk.
     pub(crate) fn has_reached_active(&self) -> bool {
         self.clean_to >= self.active_start

@@ -408,6 +408,7 @@ impl Log {
             self.eviction.on_written_back(&self.segments, clean_to, out);
         }
         self.continue_write_back(out);
+        self.sync_for_checkpoint(out);
         self.seal_next(out);
         Ok(())
     }

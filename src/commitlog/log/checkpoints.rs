@@ -53,7 +53,21 @@ impl Log {
         let stored: StoredEntries = [entries.offsets, entries.times, aborted.1 as u32];
         let draft = Draft { name, segment, stored, content };
         self.checkpoints.start(draft, high_watermark, segments, out);
-        self.syncer.request_segment_sync(name.offset);
+        if self.dirty_bytes() > 0 {
+            self.write_back(out);
+        }
+        self.sync_for_checkpoint(out);
+    }
+
+    /// Syncs the segment once the checkpoint's batches are written back. A sync would put all of
+    /// them into the disk's queue at once, and on ext4 every append would wait for them.
+    pub(super) fn sync_for_checkpoint(&mut self, out: &mut LogEffects) {
+        let is_ready = |end| !self.write_back.is_writing_below(&self.segments, end);
+        let Some(offset) = self.checkpoints.take_sync(is_ready) else { return };
+        if !self.lifecycle.is_idle() {
+            return self.checkpoints.cancel();
+        }
+        self.syncer.request_segment_sync(offset);
         self.sync(out);
         self.advance_checkpoint(out);
     }

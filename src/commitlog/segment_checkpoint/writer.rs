@@ -41,6 +41,8 @@ struct Work {
     outstanding: usize,
     /// Whether the disk was full, or a file was missing.
     is_refused: bool,
+    /// Whether [`CheckpointWriter::take_sync`] has returned the draft's offset.
+    is_sync_requested: bool,
     /// Without one, the work only removes the obsolete files.
     draft: Option<Draft>,
 }
@@ -81,7 +83,7 @@ impl CheckpointWriter {
     /// The offset up to which the segment must be synced before [`Self::write`], if that is next.
     pub(crate) fn awaited_offset(&self) -> Option<Offset> {
         let work = self.work.as_ref().filter(|work| work.stage == Stage::AwaitingSegment)?;
-        work.draft.as_ref().map(|draft| draft.name.offset)
+        work.draft.as_ref().filter(|_| work.is_sync_requested).map(|draft| draft.name.offset)
     }
 
     /// Begins a checkpoint. One earlier checkpoint stays, for a truncation below the new one: the
@@ -109,6 +111,14 @@ impl CheckpointWriter {
             }
         }
         self.prepare(Some(draft), out.len() - before, segments, out);
+    }
+
+    /// Returns the offset to sync, once, when `is_ready` holds for its segment and file position.
+    pub(crate) fn take_sync(&mut self, is_ready: impl Fn((Offset, u32)) -> bool) -> Option<Offset> {
+        let work = self.work.as_mut().filter(|work| !work.is_sync_requested)?;
+        let draft = work.draft.as_ref().filter(|it| is_ready((it.segment, it.name.position)))?;
+        work.is_sync_requested = true;
+        Some(draft.name.offset)
     }
 
     /// Writes the file, now that the segment is synced.
@@ -189,6 +199,7 @@ impl CheckpointWriter {
         }
         let outstanding = syncs + self.obsolete.len();
         let stage = if outstanding == 0 { Stage::AwaitingSegment } else { Stage::Preparing };
-        self.work = Some(Box::new(Work { stage, outstanding, is_refused: false, draft }));
+        let work = Work { stage, outstanding, is_refused: false, is_sync_requested: false, draft };
+        self.work = Some(Box::new(work));
     }
 }

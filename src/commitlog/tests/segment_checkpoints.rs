@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random};
 use bytes::Bytes;
-use io_api::{IoErrorKind, Tuning};
+use io_api::{FileEffect, IoErrorKind, Tuning};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use super::harness::{Bench, Disk, appended, clean, kafka_log};
@@ -169,6 +169,16 @@ fn a_truncation_waits_until_a_full_disk_removes_the_checkpoint() {
     bench.disk.failing = None;
     bench.run_timer();
     assert_eq!((bench.log.end_offset(), offsets(&bench.disk)), (Offset(302), vec![300]));
+}
+
+#[test]
+fn the_segment_is_written_back_before_its_sync() {
+    let mut bench = checkpointed(LogConfig::default());
+    bench.log.write_checkpoint(Offset(306), &mut bench.out);
+    assert!(bench.log.is_writing_back());
+    assert!(!bench.out.iter().any(|it| matches!(it, FileEffect::Sync { .. })));
+    bench.run();
+    assert_eq!(offsets(&bench.disk), [304, 306]);
 }
 
 #[test]
