@@ -76,7 +76,9 @@ impl Reporter {
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, sources: Sources<'_>) {
         if self.draft.is_none() && self.schedule.take_due(cx.now.mono) {
             let partitions = Vec::with_capacity(self.listed_replicas);
-            let report = DataReport { shard: cx.setup.shard, partitions, ..Default::default() };
+            let (shard, disks) =
+                (cx.setup.shard, sources.replicas.log_manager().disk_work(cx.setup));
+            let report = DataReport { shard, partitions, disks, ..Default::default() };
             self.draft = Some((Box::new(report), Stage::Groups(GroupCursor::default())));
         }
         let Some((mut report, stage)) = self.draft.take() else { return };
@@ -137,5 +139,4 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
         LogDirReport { path: directory.path.clone(), is_online, is_full }
     });
     report.log_dirs = directories.collect();
-    report.disks = sources.replicas.log_manager().disk_work(cx.setup);
 }

@@ -454,7 +454,6 @@ impl LogManager {
     pub fn disk_work(&self, setup: &Setup) -> Vec<DiskWork> {
         let mut disks = self.logs.scheduler.report(setup);
         self.cleaner.report(&self.logs, &mut disks);
-        self.checkpoints.report(&mut disks);
         disks
     }
 

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Token, millis};
 use io_api::{Tunable, Tuning};
-use telemetry::DiskWork;
 
 use super::log_set::LogSet;
 use super::table::LogTable;
@@ -45,9 +44,6 @@ pub(super) struct SegmentCheckpoints {
 struct Directory {
     /// The logs that the running scan has found to be due, with their unverified bytes.
     due: Vec<(Reverse<u32>, Token)>,
-    scanned_bytes: u64,
-    /// The result of the last complete scan.
-    unverified_bytes: u64,
     planned: VecDeque<Token>,
     spacing: Duration,
     /// The turn that is reserved for the first planned log.
@@ -70,12 +66,6 @@ impl SegmentCheckpoints {
     #[inline]
     pub(super) fn next_timer(&self) -> Option<Instant> {
         self.next_at
-    }
-
-    pub(super) fn report(&self, disks: &mut [DiskWork]) {
-        for (disk, directory) in disks.iter_mut().zip(&self.directories) {
-            disk.unverified_bytes = directory.unverified_bytes;
-        }
     }
 
     pub(super) fn advance(
@@ -131,7 +121,6 @@ impl SegmentCheckpoints {
         let log = &logs[token];
         let bytes @ 1.. = log.unverified_bytes() else { return };
         let directory = &mut self.directories[usize::from(log.directory())];
-        directory.scanned_bytes += u64::from(bytes);
         let waits = self.waits.get_or_default(token);
         *waits += 1;
         if is_due(tuning, bytes, log.producer_count(), *waits)
@@ -162,7 +151,6 @@ impl Directory {
         let chosen = ranked.take_while(|(rank, (bytes, _))| rank + larger(bytes.0) < count);
         self.planned = chosen.map(|(_, (_, token))| token).collect();
         self.spacing = interval.div_f64(count as f64);
-        self.unverified_bytes = std::mem::take(&mut self.scanned_bytes);
     }
 }
 

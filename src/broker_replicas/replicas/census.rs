@@ -91,6 +91,9 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
     if !log.has_opened() {
         return;
     }
+    if let Some(disk) = report.disks.get_mut(usize::from(log.directory())) {
+        disk.unverified_bytes += u64::from(log.unverified_bytes());
+    }
     let size_bytes = log.size_bytes();
     counts.size_bytes += size_bytes;
     if report.partitions.len() == LISTED_MAX {

@@ -1,16 +1,19 @@
 //! Recovery from segment checkpoints, on real file systems and after other programs have run.
 
 use std::fs;
+use std::process::Command;
 
 use blackbox::{Broker, Program, Target, await_that, has_loop_disks, target};
 use faultfs::Unsynced;
 
 use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
+use crate::monitoring::{add_admin_listener, get};
 use crate::procedures::passes_on;
 
 const SETTINGS: [(&str, &str); 2] =
     [("corelane.segment.checkpoint.interval.ms", "50"), ("broker.session.timeout.ms", "4000")];
 const RECORD_BYTES: usize = 50_000;
+const SEGMENT: &str = "t-0/00000000000000000000.log";
 
 fn value(offset: i64) -> String {
     format!("{offset:010}").repeat(RECORD_BYTES / 10)
@@ -79,6 +82,49 @@ fn a_restart_reads_only_recent_writes() {
     assert!(end >= 609 && (1..60 * RECORD_BYTES).contains(&read), "end {end}, {read} bytes read");
     write(&broker, "t", end..end + 1);
     assert_eq!(["t", "synced"].map(|it| check_records(&broker, it)), [end + 1, 3]);
+}
+
+#[test]
+fn without_new_checkpoints_the_metric_counts_what_follows_the_last_one() {
+    if target() != Target::Corelane {
+        return;
+    }
+    let mut broker = Broker::start(&SETTINGS);
+    broker.client().create_topic("t", 1, &[]);
+    write_checkpointed(&broker, 0..20);
+    broker.stop();
+    let (port, before) = (add_admin_listener(&broker), checkpoints(&broker));
+    broker.edit_properties(|it| format!("{it}\n{}=0\n", SETTINGS[0].0));
+    broker.start_and_wait();
+    write(&broker, "t", 20..100);
+    let bytes = fs::metadata(broker.data().join(SEGMENT)).unwrap().len() as i64;
+    let unverified = bytes / 100 * (100 - before.iter().max().unwrap());
+    let metric =
+        format!("corelane_log_dir_unverified_bytes{{path={:?}}} {unverified}\n", broker.data());
+    await_that("the metric counts the new records", || {
+        get(port, "/metrics").is_some_and(|(_, text)| text.contains(&metric))
+    });
+    assert_eq!(checkpoints(&broker), before);
+}
+
+/// The introduction to the procedures in `docs/recovery.md`.
+#[test]
+fn a_start_without_the_checkpoints_validates_the_whole_segment() {
+    if target() != Target::Corelane {
+        return;
+    }
+    let mut broker = Broker::start(&SETTINGS);
+    broker.client().create_topic("t", 1, &[]);
+    write_checkpointed(&broker, 0..20);
+    broker.stop();
+    let mut segment = fs::read(broker.data().join(SEGMENT)).unwrap();
+    segment[RECORD_BYTES * 5 / 2] ^= 1;
+    fs::write(broker.data().join(SEGMENT), segment).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "rm .kafka_cleanshutdown */*.checkpoint-*"]).current_dir(broker.data());
+    assert!(shell.status().unwrap().success());
+    broker.start_and_wait();
+    assert_eq!(check_records(&broker, "t"), 2);
 }
 
 #[test]
