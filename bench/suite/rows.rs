@@ -384,7 +384,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("Does a lagging consumer slow producers?", COLD_REPLAY.name),
     ("Does rebuilding a replica slow producers?", CATCH_UP.name),
     ("What if many segments roll at once?", "wide-p99"),
-    ("What does syncing every record cost?", SYNCED.name),
+    ("What does syncing every record cost?", VOLUME_SYNCED.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
     ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
@@ -393,7 +393,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("How efficient are transactions?", "txn-rf3-100"),
     ("How much memory does a node start with?", MEMORY.name),
     ("How long does a failover take?", KILL.name),
-    ("How long does crash recovery take?", RESTART.name),
+    ("How long does crash recovery take?", VOLUME_RESTART.name),
     ("Does adding a broker slow producers?", REBALANCE.name),
     ("Does tiered storage slow producers?", TIERED_P99.name),
 ];
