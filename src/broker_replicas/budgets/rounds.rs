@@ -179,7 +179,7 @@ impl Rounds {
         })
     }
 
-    /// Takes the caller's usage, and starts what is due. On a full disk it removes the journal.
+    /// Records the caller's usage, and starts a due round. On a full disk it removes the journal.
     pub(crate) fn advance(&mut self, caller: Caller, usage: Usage) -> Duties {
         self.set_usage(caller.shard, usage);
         if self.is_closed {
