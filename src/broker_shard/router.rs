@@ -257,7 +257,7 @@ impl Router {
         }
         self.drain(cx);
         self.handlers.end_of_turn(cx);
-        while let Some(socket) = self.handlers.next_moved_socket() {
+        while let Some(socket) = self.handlers.move_next(cx) {
             self.background.wake();
             self.handlers.closed(cx, socket);
             self.acceptor.report_load(cx, self.handlers.connection_count());

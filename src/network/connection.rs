@@ -440,6 +440,11 @@ impl Connection {
         self.in_flight[0].is_open_ended = true;
     }
 
+    #[inline]
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.in_flight.front().is_some_and(|it| it.is_open_ended)
+    }
+
     /// The open-ended request, once the next one has begun to arrive.
     #[inline]
     pub(crate) fn superseded(&self) -> Option<Token> {

@@ -29,6 +29,7 @@ mod metrics;
 mod peer_response;
 mod peers;
 mod server;
+mod stream_owners;
 mod table;
 mod throttling;
 mod versions;

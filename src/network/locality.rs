@@ -3,6 +3,8 @@
 
 use base::{Duration, Instant, ShardId, Token};
 
+use crate::stream_owners::StreamOwners;
+
 /// The lead at which a shard gets the connection.
 const SCORE_TO_MOVE: u8 = 48;
 /// What a part for another shard takes off the lead. Three quarters of the traffic break even.
@@ -52,6 +54,8 @@ pub(crate) enum Traffic {
     Records,
     /// Heartbeats and offset commits.
     Group,
+    /// A follower's stream.
+    Stream,
 }
 
 /// Where an arriving connection comes from.
@@ -78,6 +82,7 @@ pub(crate) struct Locality {
     is_local: bool,
     work: u64,
     route: Option<Route>,
+    stream: Option<Box<StreamOwners>>,
 }
 
 /// A move that waits for the requests in flight.
@@ -115,6 +120,19 @@ impl Locality {
         (self.route, self.stays_until) =
             (Some(Route { from: Some((from, traffic)), to }), now + MOVE_INTERVAL);
         Some(now + DRAIN_TIMEOUT)
+    }
+
+    /// Counts a part of a stream's request. One without changed partitions is no traffic.
+    #[inline]
+    pub(crate) fn count_streamed(&mut self, now: Instant, from: ShardId, owner: Option<ShardId>) {
+        let stream = self.stream.get_or_insert_with(|| Box::new(StreamOwners::new(now)));
+        if let Some(to) = stream.poll(now, from).filter(|_| now >= self.stays_until) {
+            self.route = Some(Route { from: Some((from, Traffic::Stream)), to });
+        }
+        self.is_local = stream.is_local();
+        if let Some(owner) = owner {
+            stream.count(owner);
+        }
     }
 
     /// Counts a receive or a send, and returns its work.
@@ -186,14 +204,17 @@ impl Locality {
     /// source. Otherwise all producers of one hot partition would gather on its core.
     pub(crate) fn return_if_crowded(&mut self, now: Instant, source: Source, here: Crowding) {
         let Crowding { connections, busy } = source.crowding;
-        let limit = match source.traffic {
-            Traffic::Records => 2 * connections + CROWDED_SLACK,
+        let exceeds = |limit| here.connections >= limit || here.busy > 2.0 * busy + BUSY_SLACK;
+        let is_crowded = match source.traffic {
+            Traffic::Records => exceeds(2 * connections + CROWDED_SLACK),
             // The members of a large group must leave room for producers and followers.
-            Traffic::Group => connections + connections / 4 + CROWDED_SLACK / 2,
+            Traffic::Group => exceeds(connections + connections / 4 + CROWDED_SLACK / 2),
+            // A shard's partitions have only a few followers.
+            Traffic::Stream => false,
         };
         let (with, without) = (here.busy + source.own_busy, busy - source.own_busy);
         let would_saturate = with >= SATURATED && with > 1.5 * without;
-        if here.connections >= limit || here.busy > 2.0 * busy + BUSY_SLACK || would_saturate {
+        if is_crowded || would_saturate {
             self.leave(now, source.shard);
         }
     }
@@ -258,6 +279,19 @@ mod tests {
             });
             assert_eq!(moves, expected);
         }
+    }
+
+    #[test]
+    fn only_a_saturated_shard_returns_a_stream() {
+        let returns = [0.5, 0.7].map(|busy| {
+            is_returned(
+                Traffic::Stream,
+                Crowding::default(),
+                0.0,
+                Crowding { connections: 99, busy },
+            )
+        });
+        assert_eq!(returns, [false, true]);
     }
 
     #[test]

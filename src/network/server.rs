@@ -107,10 +107,13 @@ enum Timer {
 }
 
 /// A connection between two shards.
+#[derive(Debug)]
 struct InTransit {
     connection: Connection,
     /// None if it was sent back.
     source: Option<Source>,
+    /// The machine's state of the connection.
+    attachment: Option<Box<dyn Any + Send>>,
 }
 
 /// The inbound connections of one shard, and their requests.
@@ -134,7 +137,7 @@ pub struct Server<S> {
     next_turn: Vec<Token>,
     /// Connections that have something to do at the end of the turn.
     touched: Vec<Token>,
-    departed: Vec<SocketId>,
+    departed: Vec<(ShardId, Box<InTransit>)>,
     /// Open-ended requests that have ended, until the machine takes their state.
     superseded: Vec<(Token, S)>,
     /// The shard's recent load, with that of the connections that have arrived since.
@@ -354,14 +357,30 @@ impl<S: Default> Server<S> {
         true
     }
 
-    /// A socket that [`Server::end_of_turn`] has moved to another shard.
-    pub fn next_moved_socket(&mut self) -> Option<SocketId> {
-        self.departed.pop()
+    /// Sends off a connection that [`Server::end_of_turn`] has detached, with the state that
+    /// `attach` returns for it. A machine that moves connections takes all in the same turn.
+    #[inline]
+    pub fn move_next<M>(
+        &mut self,
+        effects: &mut Effects<M>,
+        attach: impl FnOnce(SocketId) -> Option<Box<dyn Any + Send>>,
+    ) -> Option<SocketId> {
+        let (to, mut state) = self.departed.pop()?;
+        let socket = state.connection.socket;
+        state.attachment = attach(socket);
+        effects.socket(SocketEffect::Move { socket, to, state });
+        Some(socket)
     }
 
-    /// Takes a connection from another shard's server.
-    pub fn moved(&mut self, now: Instant, socket: Option<SocketId>, state: Box<dyn Any + Send>) {
-        let InTransit { mut connection, source } = *state.downcast().expect("a server sent it");
+    /// Takes a connection from another shard's server, and returns what was attached to it.
+    pub fn moved(
+        &mut self,
+        now: Instant,
+        socket: Option<SocketId>,
+        state: Box<dyn Any + Send>,
+    ) -> Option<Box<dyn Any + Send>> {
+        let InTransit { mut connection, source, attachment } =
+            *state.downcast().expect("a server sent it");
         if let Some(source) = source {
             connection.locality.return_if_crowded(now, source, self.crowding());
             self.busy += if connection.locality.is_moving() { 0.0 } else { source.own_busy };
@@ -377,6 +396,7 @@ impl<S: Default> Server<S> {
         if socket.is_none() {
             self.closed(now, id);
         }
+        attachment
     }
 
     fn crowding(&self) -> Crowding {
@@ -384,13 +404,12 @@ impl<S: Default> Server<S> {
     }
 
     #[cold]
-    fn depart<M>(&mut self, token: Token, route: Route, effects: &mut Effects<M>) {
+    fn depart(&mut self, token: Token, route: Route) {
         let connection = self.connections.remove(token).expect("it was just detached");
         let socket = connection.socket;
         self.by_socket.remove(&socket);
         self.listener_counts.of(connection.listener).open -= 1;
         self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
-        self.departed.push(socket);
         tracing::debug!(peer = %connection.client.address, to = %route.to, "moving a connection");
         // The shard's partitions are taken to need about as much time as its connections.
         let own_busy =
@@ -398,8 +417,8 @@ impl<S: Default> Server<S> {
         let crowding = self.crowding();
         let source =
             route.from.map(|(shard, traffic)| Source { shard, traffic, crowding, own_busy });
-        let state = Box::new(InTransit { connection, source });
-        effects.socket(SocketEffect::Move { socket, to: route.to, state });
+        self.departed
+            .push((route.to, Box::new(InTransit { connection, source, attachment: None })));
     }
 }
 
@@ -831,7 +850,7 @@ impl<S: Default> Server<S> {
             if connection.is_drained() {
                 self.connections.remove(token);
             } else if let Some(route) = connection.detach(&mut self.budget) {
-                self.depart(token, route, effects);
+                self.depart(token, route);
             }
         }
         self.touched.clear();

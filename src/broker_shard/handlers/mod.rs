@@ -111,13 +111,19 @@ impl Handlers {
         socket: Option<SocketId>,
         state: Box<dyn Any + Send>,
     ) {
-        self.requests.server_mut().moved(cx.now.mono, socket, state);
+        let session = self.requests.server_mut().moved(cx.now.mono, socket, state);
+        if let Some((session, socket)) = session.zip(socket) {
+            self.caches.sessions.adopt(session, socket);
+        }
         connection_notices::report_changes(cx, self.requests.server_mut());
     }
 
-    /// A socket that has moved to another shard. [`Self::closed`] frees its state on this one.
-    pub(crate) fn next_moved_socket(&mut self) -> Option<SocketId> {
-        self.requests.server_mut().next_moved_socket()
+    /// Sends a connection to another shard, with its fetch session if it is a follower's.
+    /// [`Self::closed`] frees its state on this one.
+    #[inline]
+    pub(crate) fn move_next(&mut self, cx: &mut Context<'_>) -> Option<SocketId> {
+        let sessions = &mut self.caches.sessions;
+        self.requests.server_mut().move_next(cx.effects, |socket| sessions.release_bound(socket))
     }
 
     /// Takes the shard's recent load, as a share of its core.

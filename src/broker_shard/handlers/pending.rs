@@ -149,7 +149,10 @@ impl<C> PendingRequests<C> {
                 self.delayed_fetches.entry(delay.connection).or_default().insert(to);
             }
         }
-        if to != cx.setup.quorum {
+        if let Request::Session(fetch) = &body {
+            let has_changes = !fetch.changes.is_empty();
+            self.server.count_session_route(cx.now.mono, id, (cx.setup.shard, to), has_changes);
+        } else if to != cx.setup.quorum {
             self.server.count_route(cx.now.mono, id, cx.setup.shard, to);
         }
         self.server.hold(id);

@@ -1,7 +1,7 @@
 //! Requests with any number of responses, which the next request of their connection ends. The
 //! Fetch of a streaming follower is one (decision 0068).
 
-use base::{Instant, Token};
+use base::{Instant, ShardId, Token};
 use io_api::Part;
 
 use super::Server;
@@ -20,6 +20,24 @@ impl<S: Default> Server<S> {
         let connection = self.connections.get_mut(token).expect("it outlives its requests");
         connection.respond_and_continue(parts, &mut self.budget);
         self.touch(token);
+    }
+
+    /// [`Server::count_route`] for a Fetch in a session, which may be a stream.
+    #[inline]
+    pub fn count_session_route(
+        &mut self,
+        now: Instant,
+        request: Token,
+        (from, to): (ShardId, ShardId),
+        has_changes: bool,
+    ) {
+        let entry = self.requests.get(request);
+        match entry.and_then(|entry| self.connections.get_mut(entry.connection)) {
+            Some(connection) if connection.is_streaming() => {
+                connection.locality.count_streamed(now, from, has_changes.then_some(to));
+            }
+            _ => self.count_route(now, request, from, to),
+        }
     }
 
     /// A request that [`Server::next_request`] has ended, with its state.

@@ -149,6 +149,7 @@ impl Harness {
             is_busy = true;
         }
         self.server.end_of_turn(self.now, &mut self.effects);
+        while self.server.move_next(&mut self.effects, |it| Some(Box::new(it))).is_some() {}
         for effect in self.effects.drain().collect::<Vec<_>>() {
             let Effect::Socket(effect) = effect else { panic!("{effect:?}") };
             self.perform(effect);

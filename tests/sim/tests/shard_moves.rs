@@ -122,6 +122,50 @@ fn a_move_delays_a_partition_by_at_most_50_ms_and_keeps_the_order_of_its_records
 }
 
 #[test]
+fn streams_follow_a_busy_partition_and_keep_their_sessions() {
+    let broker = |data_shards| NodeSpec { data_shards, ..NodeSpec::new(true, false) };
+    let specs = [broker(1), broker(5), broker(2), NodeSpec::new(false, true)];
+    let nodes = [0, 1, 2, 3].map(|index| {
+        RealNode::new(&specs, index, &[FIRST_DIRECTORY], [])
+            .with_shard_moves((index == 1).then_some(Duration::from_secs(5)))
+    });
+    let placement = nodes[1].watch_placement();
+    let mut cluster = Cluster::of(nodes);
+    let mut faults = FaultPlan::fault_free();
+    faults.network.latency = Delay::us(10_000, 10_000);
+    cluster.world().set_faults(faults);
+    cluster.start_all(3);
+    cluster.create_partitions("t", &[&[1, 0, 2][..]; 2], &[]);
+    cluster.run_ms(1_000);
+    let (producer, start, mut end) = (cluster.connect(1), cluster.now(), 0);
+    let mut checked = Vec::new();
+    while checked.len() < 3 {
+        assert!(cluster.ms_since(start) < 120_000, "{checked:?}");
+        let (shard, since) = (owner(&cluster, &placement(), "t", 0), cluster.now());
+        while owner(&cluster, &placement(), "t", 0) == shard && cluster.ms_since(since) < 4_500 {
+            // Records are in flight whenever an acknowledgement arrives.
+            let pipeline = [(); 10].map(|()| {
+                cluster.run_ms(8);
+                cluster.send(producer, VERSION, &produce(0))
+            });
+            for pending in pipeline {
+                assert_eq!(offset_of(cluster.receive(pending)), end);
+                end += 1;
+            }
+        }
+        let node = NodeReport::new(cluster.world().reports(1));
+        let mut errors = node.data.iter().flat_map(|it| &it.server.apis).flat_map(|it| &it.errors);
+        assert!(errors.all(|(code, _)| *code != ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+        if cluster.ms_since(since) >= 4_500 && checked.last() != Some(&shard) {
+            let followers = &node.data.iter().find(|it| it.shard == shard).unwrap().followers;
+            let streams = followers.iter().filter(|it| it.is_streaming).map(|it| it.node);
+            assert_eq!(base::SortedSet::from_iter(streams).len(), 2, "{shard} after {checked:?}");
+            checked.push(shard);
+        }
+    }
+}
+
+#[test]
 fn a_direct_append_does_not_overtake_one_that_the_earlier_owner_forwards() {
     let spec = NodeSpec { data_shards: 4, cores: 5, ..NodeSpec::new(true, true) };
     // A proposal needs a step of the quorum shard.

@@ -249,6 +249,14 @@ impl Sessions {
         Ok(Box::new(cached))
     }
 
+    /// The same for the session of a follower whose connection moves.
+    #[cold]
+    pub(crate) fn release_bound(&mut self, connection: SocketId) -> Option<Box<dyn Any + Send>> {
+        let id = self.followers.remove(&connection)?;
+        let epoch = self.sessions.get(&id)?.next_epoch;
+        self.release(id, epoch).ok()
+    }
+
     /// Takes over a session. Returns false if it was evicted on the way.
     pub(crate) fn adopt(&mut self, session: Box<dyn Any + Send>, connection: SocketId) -> bool {
         let cached: Cached = *session.downcast().expect("another shard has released it");

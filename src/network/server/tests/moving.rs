@@ -21,10 +21,7 @@ fn departed(next: Bytes) -> Box<dyn Any + Send> {
     source.respond(request, b"first");
     source.settle();
     assert_eq!(source.client(socket).output, b"first");
-    assert_eq!(
-        (source.server.next_moved_socket(), source.server.connection_count()),
-        (Some(socket), 0)
-    );
+    assert_eq!(source.server.connection_count(), 0);
     assert!(source.server.held().iter().all(|(_, held)| *held == 0));
     let (to, state) = source.client(socket).moved.take().unwrap();
     assert_eq!(to, ShardId(1));
@@ -37,7 +34,8 @@ fn arrive(connections: usize, state: Box<dyn Any + Send>) -> (Harness, SocketId)
         target.connect(&[]);
     }
     target.clients.insert(socket, Client::default());
-    target.server.moved(target.now, Some(socket), state);
+    let attachment = target.server.moved(target.now, Some(socket), state);
+    assert!(attachment.is_some_and(|it| it.is::<SocketId>()));
     target.settle();
     (target, socket)
 }
