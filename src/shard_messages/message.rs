@@ -120,6 +120,10 @@ pub enum Request {
     Group(Vec<CoordinatorRequest<GroupEnvelope>>),
     /// Requests for transaction coordinators.
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
+    /// Transaction markers for the receiver to send, and results of its own. A notification.
+    RelayMarkers(Box<dyn Any + Send>),
+    /// The same for verifications of partitions.
+    RelayVerifications(Box<dyn Any + Send>),
     /// Requests for the share coordinators of the receiver.
     ShareState(Vec<CoordinatorRequest<share_state::Request>>),
     /// Requests for share coordinators on any broker, which the receiver's persister delivers. The

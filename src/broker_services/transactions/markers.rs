@@ -9,10 +9,11 @@
 //! The outcome of a prepared transaction is already durable, so a marker is never dropped for
 //! lack of room or time. The backlog is bounded by one transaction per transactional id.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{CompactSort, Duration, Instant, Map, Timers, Token, TopicPartition};
+use base::{CompactSort, Duration, Instant, Map, ShardId, Timers, Token, TopicPartition};
 use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use io_api::Tunable;
@@ -22,7 +23,8 @@ use protocol::{ErrorCode, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use shard_messages::{OperationOutput, PartitionKey, ReplyReceiver, Request, WriteMarker};
 use txn::{MarkersWritten, WriteMarkers};
 
-use crate::cluster::{Item, Outbox, Route};
+use super::relay::{Relays, relay_of};
+use crate::cluster::{Destination, Item, Outbox, Route};
 
 /// The first retry delay. It doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -34,13 +36,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// It equals what a shard writes per turn from its backlog. New arrivals would be written on top.
 const ROUTES_PER_TURN: Tunable = Tunable::new("marker routes", 1, 256);
 
-/// The marker writes of this shard's transaction coordinators.
+/// The marker writes of this shard's transaction coordinators, and those that it relays.
 #[derive(Debug, Default)]
 pub struct MarkerChannel {
     transactions: Map<u64, Transaction>,
     next_transaction: u64,
     unrouted: VecDeque<Marker>,
     outbox: Outbox<RoutedMarker>,
+    relays: Relays<Marker>,
     retries: Timers<Marker>,
     /// Whether markers of abandoned transactions may still be queued.
     has_abandoned: bool,
@@ -59,6 +62,8 @@ struct Transaction {
 /// The marker of one transaction for one partition.
 #[derive(Debug)]
 struct Marker {
+    /// The shard of its coordinator, if that is another one.
+    relayed_for: Option<ShardId>,
     transaction: u64,
     action: Arc<WriteMarkers>,
     /// The index into the action's partitions.
@@ -83,7 +88,8 @@ impl MarkerChannel {
         let action = Arc::new(action);
         for index in 0..unwritten {
             let action = Arc::clone(&action);
-            let marker = Marker { transaction, action, index, backoff: BACKOFF_MIN };
+            let marker =
+                Marker { relayed_for: None, transaction, action, index, backoff: BACKOFF_MIN };
             if index < ROUTES_PER_TURN.count(cx.setup.tuning) {
                 self.route(cx, marker);
             } else {
@@ -106,7 +112,7 @@ impl MarkerChannel {
 
     /// The number of markers that are queued, in flight or waiting for a retry.
     pub fn pending(&self) -> usize {
-        self.unrouted.len() + self.outbox.len() + self.retries.len()
+        self.unrouted.len() + self.outbox.len() + self.relays.len() + self.retries.len()
     }
 
     /// Sends the queued markers.
@@ -119,6 +125,18 @@ impl MarkerChannel {
             self.route(cx, marker);
         }
         self.outbox.flush(cx, client);
+        self.relays.flush(cx, Request::RelayMarkers);
+    }
+
+    /// Takes the content of [`Request::RelayMarkers`].
+    pub fn on_relayed(&mut self, cx: &Context<'_>, from: ShardId, parcel: Box<dyn Any + Send>) {
+        let parcel = self.relays.receive(cx.now.mono, from, parcel);
+        for marker in parcel.items {
+            self.route(cx, Marker { relayed_for: Some(from), ..marker });
+        }
+        for (marker, code) in parcel.results {
+            self.on_result(cx.now.mono, marker, code);
+        }
     }
 
     /// Takes the reply of a shard of this node.
@@ -160,7 +178,7 @@ impl MarkerChannel {
 
     #[inline]
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if !self.completed.is_empty() || !self.unrouted.is_empty() {
+        if !self.completed.is_empty() || !self.unrouted.is_empty() || self.relays.has_unsent() {
             return Some(now);
         }
         Instant::earliest([self.retries.next_at(), self.outbox.next_timer(now)])
@@ -180,18 +198,41 @@ impl MarkerChannel {
     }
 
     fn route(&mut self, cx: &Context<'_>, marker: Marker) {
+        if marker.relayed_for.is_some() {
+            return self.route_relayed(cx, marker);
+        }
         if !self.transactions.contains_key(&marker.transaction) {
             return;
         }
         let (now, name) = (cx.now.mono, marker.partition());
         match Route::to(cx, &name.topic, name.partition) {
-            Route::Leader(key, leader) => self.outbox.push(leader, RoutedMarker { key, marker }),
+            Route::Leader(key, leader) => {
+                if let Some(marker) = self.relays.offer(cx, (Channel::Markers, leader), marker) {
+                    self.outbox.push(leader, RoutedMarker { key, marker });
+                }
+            }
             Route::Leaderless => self.on_result(now, marker, ErrorCode::LEADER_NOT_AVAILABLE),
             Route::Unknown => self.on_result(now, marker, ErrorCode::NONE),
         }
     }
 
-    fn on_result(&mut self, now: Instant, marker: Marker, error: ErrorCode) {
+    /// This shard's metadata may be older, so only the coordinator's can show a topic as deleted.
+    fn route_relayed(&mut self, cx: &Context<'_>, marker: Marker) {
+        let name = marker.partition();
+        match Route::to(cx, &name.topic, name.partition) {
+            Route::Leader(key, leader @ Destination::Broker(broker))
+                if relay_of(cx, Channel::Markers, broker) == cx.setup.shard =>
+            {
+                self.outbox.push(leader, RoutedMarker { key, marker });
+            }
+            _ => self.on_result(cx.now.mono, marker, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        }
+    }
+
+    fn on_result(&mut self, now: Instant, mut marker: Marker, error: ErrorCode) {
+        if let Some(shard) = marker.relayed_for.take() {
+            return self.relays.complete(shard, marker, error);
+        }
         let Some(transaction) = self.transactions.get_mut(&marker.transaction) else { return };
         let (transactional_id, partition) = (&*marker.action.transactional_id, marker.partition());
         match error {
@@ -226,6 +267,11 @@ impl MarkerChannel {
 }
 
 impl Marker {
+    /// Identifies its transaction within the node.
+    fn owner(&self) -> (Option<ShardId>, u64) {
+        (self.relayed_for, self.transaction)
+    }
+
     fn partition(&self) -> &TopicPartition {
         &self.action.partitions[self.index]
     }
@@ -237,6 +283,17 @@ impl Item for RoutedMarker {
 
     fn receiver(&self) -> ReplyReceiver {
         ReplyReceiver::Markers
+    }
+
+    /// Results are keyed by producer id, and a relay may still have an unloaded coordinator's
+    /// markers. So a batch has one transaction for each producer.
+    fn take_batch(queue: &mut VecDeque<Self>, _: Destination, items_max: usize) -> Vec<Self> {
+        let mut owners = Map::default();
+        let fits = |Self { marker, .. }: &&Self| {
+            *owners.entry(marker.action.producer.id.0).or_insert(marker.owner()) == marker.owner()
+        };
+        let count = queue.iter().take(items_max).take_while(fits).count();
+        queue.drain(..count).collect()
     }
 
     fn local_request(batch: &mut [Self]) -> Request {
@@ -254,8 +311,8 @@ impl Item for RoutedMarker {
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
-        batch.compact_sort_by_key(|it| (it.marker.transaction, it.marker.index));
-        let transactions = batch.chunk_by(|a, b| a.marker.transaction == b.marker.transaction);
+        batch.compact_sort_by_key(|it| (it.marker.owner(), it.marker.index));
+        let transactions = batch.chunk_by(|a, b| a.marker.owner() == b.marker.owner());
         let markers = transactions.map(|markers| {
             let topics = markers.chunk_by(|a, b| a.key.topic == b.key.topic);
             let topics = topics.map(|markers| WritableTxnMarkerTopic {

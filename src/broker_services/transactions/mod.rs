@@ -5,6 +5,7 @@
 
 mod handover;
 mod markers;
+mod relay;
 mod verification;
 
 pub use handover::Handovers;

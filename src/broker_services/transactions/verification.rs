@@ -5,9 +5,12 @@
 //! code, COORDINATOR_NOT_AVAILABLE if it was not attempted, or NETWORK_EXCEPTION without a
 //! response.
 
+use std::any::Any;
 use std::collections::VecDeque;
 
-use base::{CompactSort, Duration, Instant, PartitionIndex, SortedMap, Token, TopicPartition};
+use base::{
+    CompactSort, Duration, Instant, PartitionIndex, ShardId, SortedMap, Token, TopicPartition,
+};
 use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use broker_replicas::replicas::Verification;
@@ -21,6 +24,7 @@ use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, PartitionKey, ReplyReceiver, Request};
 use txn::{AddPartitions, Producer, TRANSACTION_STATE_TOPIC, TransactionVersion};
 
+use super::relay::Relays;
 use crate::cluster::{Destination, Item, Outbox, Route};
 
 /// Unsent verifications are limited per destination, so that an unresponsive broker does not affect
@@ -38,15 +42,18 @@ pub enum Origin {
     OffsetCommit,
 }
 
-/// The verifications of this shard's partition leaders and group coordinators.
+/// The verifications of this shard's leaders and group coordinators, and those that it relays.
 #[derive(Debug, Default)]
 pub struct VerificationChannel {
     outbox: Outbox<Pending>,
+    relays: Relays<(Origin, Verification)>,
     results: VecDeque<(Origin, Token, ErrorCode)>,
 }
 
 #[derive(Debug)]
 struct Pending {
+    /// The shard that waits for the result, if that is another one.
+    relayed_for: Option<ShardId>,
     origin: Origin,
     request: Verification,
     coordinator: PartitionKey,
@@ -55,7 +62,18 @@ struct Pending {
 
 impl VerificationChannel {
     pub fn submit(&mut self, cx: &Context<'_>, origin: Origin, request: Verification) {
-        self.route(cx, origin, request, cx.now.mono + QUEUE_TIMEOUT);
+        self.route(cx, None, (origin, request), cx.now.mono + QUEUE_TIMEOUT);
+    }
+
+    /// Takes the content of [`Request::RelayVerifications`].
+    pub fn on_relayed(&mut self, cx: &Context<'_>, from: ShardId, parcel: Box<dyn Any + Send>) {
+        let parcel = self.relays.receive(cx.now.mono, from, parcel);
+        for item in parcel.items {
+            self.route(cx, Some(from), item, cx.now.mono + QUEUE_TIMEOUT);
+        }
+        for ((origin, request), code) in parcel.results {
+            self.deliver(None, origin, &request, code);
+        }
     }
 
     /// Takes a result, with the id of its [`Verification`].
@@ -65,12 +83,13 @@ impl VerificationChannel {
 
     /// The number of verifications that are queued or in flight.
     pub fn pending(&self) -> usize {
-        self.outbox.len()
+        self.outbox.len() + self.relays.len()
     }
 
     /// Sends the queued verifications.
     pub fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         self.outbox.flush(cx, client);
+        self.relays.flush(cx, Request::RelayVerifications);
     }
 
     /// Takes the reply of a shard of this node.
@@ -104,14 +123,14 @@ impl VerificationChannel {
     pub fn on_metadata(&mut self, cx: &Context<'_>) {
         let mut queued = self.outbox.take_queued(|_| true);
         queued.compact_sort_by_key(|pending| pending.send_by);
-        for Pending { origin, request, send_by, .. } in queued {
-            self.route(cx, origin, request, send_by);
+        for Pending { relayed_for, origin, request, send_by, .. } in queued {
+            self.route(cx, relayed_for, (origin, request), send_by);
         }
     }
 
     #[inline]
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if !self.results.is_empty() {
+        if !self.results.is_empty() || self.relays.has_unsent() {
             return Some(now);
         }
         let queued = self.outbox.heads().map(|pending| pending.send_by).min();
@@ -125,14 +144,28 @@ impl VerificationChannel {
         }
     }
 
-    fn route(&mut self, cx: &Context<'_>, origin: Origin, request: Verification, send_by: Instant) {
+    /// A verification is relayed only once, because shards may disagree about its coordinator.
+    fn route(
+        &mut self,
+        cx: &Context<'_>,
+        relayed_for: Option<ShardId>,
+        (origin, request): (Origin, Verification),
+        send_by: Instant,
+    ) {
         match coordinator_of(cx, &request.transactional_id) {
             Route::Leader(coordinator, to)
                 if self.outbox.queue_len(to) < QUEUE_LEN_MAX.count(cx.setup.tuning) =>
             {
-                self.outbox.push(to, Pending { origin, request, coordinator, send_by });
+                let kept = match relayed_for {
+                    Some(_) => Some((origin, request)),
+                    None => self.relays.offer(cx, (Channel::Verification, to), (origin, request)),
+                };
+                if let Some((origin, request)) = kept {
+                    let pending = Pending { relayed_for, origin, request, coordinator, send_by };
+                    self.outbox.push(to, pending);
+                }
             }
-            _ => self.results.push_back((origin, request.id, ErrorCode::COORDINATOR_NOT_AVAILABLE)),
+            _ => self.deliver(relayed_for, origin, &request, ErrorCode::COORDINATOR_NOT_AVAILABLE),
         }
     }
 
@@ -142,7 +175,20 @@ impl VerificationChannel {
             ErrorCode::OPERATION_NOT_ATTEMPTED => ErrorCode::COORDINATOR_NOT_AVAILABLE,
             code => code,
         };
-        self.results.push_back((pending.origin, pending.request.id, code));
+        self.deliver(pending.relayed_for, pending.origin, &pending.request, code);
+    }
+
+    fn deliver(
+        &mut self,
+        to: Option<ShardId>,
+        origin: Origin,
+        request: &Verification,
+        code: ErrorCode,
+    ) {
+        match to {
+            Some(shard) => self.relays.complete(shard, (origin, request.clone()), code),
+            None => self.results.push_back((origin, request.id, code)),
+        }
     }
 }
 

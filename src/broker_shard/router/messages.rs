@@ -152,6 +152,10 @@ impl Router {
                 let logs = &mut self.replicas.coordinator_logs();
                 self.coordinators.handle_transactions(cx, logs, requester, parts);
             }
+            Request::RelayMarkers(it) => self.markers.on_relayed(cx, requester.shard, it),
+            Request::RelayVerifications(it) => {
+                self.verifications.on_relayed(cx, requester.shard, it)
+            }
             Request::Group(parts) => {
                 let logs = &mut self.replicas.coordinator_logs();
                 self.coordinators.handle_groups(cx, logs, requester, parts);

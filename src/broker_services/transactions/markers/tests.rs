@@ -8,6 +8,7 @@ use txn::{Producer, TransactionVersion};
 
 use super::*;
 use crate::cluster::{BATCH_ITEMS_MAX, LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
+use crate::transactions::relay::{RELAYED_MAX, SILENCE_MAX};
 
 struct Harness {
     fixture: Fixture,
@@ -30,6 +31,8 @@ impl Harness {
     /// This is broker 1. Topic `t` has one partition for each of `leaders`.
     fn new(leaders: &[i32]) -> Self {
         let mut fixture = Fixture::new("");
+        // It is the relay for every broker.
+        fixture.setup.data_shards = 1;
         (1..=3).for_each(|broker| fixture.register_broker(broker));
         fixture.create_topic("t", TOPIC, leaders);
         Self { fixture, network: Network::new(), channel: MarkerChannel::default() }
@@ -39,6 +42,22 @@ impl Harness {
     fn write(&mut self, producer_id: i32, partitions: &[i32]) {
         let action = action(producer_id.into(), partitions);
         self.channel.write(&self.fixture.cx(), key(producer_id), action);
+    }
+
+    /// Becomes one of four shards.
+    fn on_shard(mut self, shard: u16) -> Self {
+        (self.fixture.setup.shard, self.fixture.setup.data_shards) = (ShardId(shard), 4);
+        self
+    }
+
+    /// Runs a turn that sends only to `other`.
+    fn pass_to(&mut self, other: &mut Self) {
+        assert!(self.turn().is_empty());
+        for (to, _, request) in self.fixture.requests() {
+            let Request::RelayMarkers(parcel) = request else { panic!("{request:?}") };
+            assert_eq!(to, other.fixture.setup.shard);
+            other.channel.on_relayed(&other.fixture.cx(), self.fixture.setup.shard, parcel);
+        }
     }
 
     fn turn(&mut self) -> Vec<SentRequest> {
@@ -255,4 +274,66 @@ fn overdue_requests_are_retried() {
     harness.fixture.advance(BACKOFF_MAX);
     assert_eq!(content(&harness.turn()[0]), [(7, vec![1])]);
     assert!(matches!(harness.fixture.requests()[..], [(_, _, Request::Partitions(_))]));
+}
+
+/// A shard with coordinators, and the relay for broker 2, which leads the only partition.
+fn with_relay() -> [Harness; 2] {
+    [1, 2].map(|shard| Harness::new(&[2]).on_shard(shard))
+}
+
+#[test]
+fn the_markers_of_several_shards_share_a_request() {
+    let [mut shard, mut relay] = with_relay();
+    shard.write(8, &[0]);
+    shard.pass_to(&mut relay);
+    relay.write(7, &[0]);
+    let sent = relay.turn();
+    assert_eq!(Vec::from_iter(sent.iter().map(content)), [[(7, vec![0]), (8, vec![0])]]);
+    relay.respond(&sent[0], &[(7, 0, OK), (8, 0, OK)]);
+    assert_eq!((relay.completed(), shard.channel.pending()), (vec![7], 1));
+    relay.pass_to(&mut shard);
+    assert_eq!((shard.completed(), shard.channel.pending()), (vec![8], 0));
+}
+
+#[test]
+fn a_marker_is_retried_if_its_relay_does_not_know_the_topic() {
+    let [mut shard, mut relay] = with_relay();
+    relay.fixture.delete_topic(TOPIC);
+    shard.write(7, &[0]);
+    shard.pass_to(&mut relay);
+    assert_eq!(relay.await_timer(), Duration::ZERO);
+    relay.pass_to(&mut shard);
+    assert_eq!((shard.completed(), shard.await_timer()), (vec![], BACKOFF_MIN));
+}
+
+#[test]
+fn a_relay_keeps_an_unloaded_coordinator_apart_from_its_successor() {
+    let [mut shard, mut relay] = with_relay();
+    shard.write(7, &[0]);
+    shard.pass_to(&mut relay);
+    shard.channel.cancel(key(7));
+    shard.write(7, &[0]);
+    shard.pass_to(&mut relay);
+    let sent = relay.turn();
+    relay.respond(&sent[0], &[(7, 0, ErrorCode::TRANSACTION_COORDINATOR_FENCED)]);
+    relay.respond(&sent[1], &[(7, 0, OK)]);
+    relay.pass_to(&mut shard);
+    assert_eq!(shard.completed(), [7]);
+}
+
+#[test]
+fn a_silent_or_full_relay_is_bypassed_until_it_returns_results() {
+    for (count, silence) in [(1, SILENCE_MAX), (RELAYED_MAX.default_count(), Duration::ZERO)] {
+        let [mut shard, mut relay] = with_relay();
+        (100..).take(count).for_each(|producer| shard.write(producer, &[0]));
+        shard.pass_to(&mut relay);
+        shard.fixture.advance(silence);
+        shard.write(7, &[0]);
+        assert_eq!(content(&shard.turn()[0]), [(7, vec![0])]);
+        let sent = relay.turn();
+        relay.respond(&sent[0], &[(100, 0, OK)]);
+        relay.pass_to(&mut shard);
+        shard.write(8, &[0]);
+        assert!(shard.turn().is_empty());
+    }
 }

@@ -23,6 +23,8 @@ impl Harness {
     /// second.
     fn new(coordinators: &[i32]) -> Self {
         let mut fixture = Fixture::new("");
+        // It is the relay for every broker.
+        fixture.setup.data_shards = 1;
         (1..=3).for_each(|broker| fixture.register_broker(broker));
         if !coordinators.is_empty() {
             fixture.create_topic(TRANSACTION_STATE_TOPIC, TOPIC, coordinators);
@@ -41,6 +43,22 @@ impl Harness {
         };
         self.submitted += 1;
         self.channel.submit(&self.fixture.cx(), Origin::Produce, verification);
+    }
+
+    /// Becomes one of four shards.
+    fn on_shard(mut self, shard: u16) -> Self {
+        (self.fixture.setup.shard, self.fixture.setup.data_shards) = (ShardId(shard), 4);
+        self
+    }
+
+    /// Runs a turn that sends only to `other`.
+    fn pass_to(&mut self, other: &mut Self) {
+        assert!(self.turn().is_empty());
+        for (to, _, request) in self.fixture.requests() {
+            let Request::RelayVerifications(parcel) = request else { panic!("{request:?}") };
+            assert_eq!(to, other.fixture.setup.shard);
+            other.channel.on_relayed(&other.fixture.cx(), self.fixture.setup.shard, parcel);
+        }
     }
 
     fn turn(&mut self) -> Vec<SentRequest> {
@@ -184,4 +202,23 @@ fn unsent_verifications_follow_the_coordinator() {
     harness.fixture.set_replicas(key(0), &[3]);
     harness.channel.on_metadata(&harness.fixture.cx());
     assert_eq!(harness.turn()[0].broker, 3);
+}
+
+#[test]
+fn the_verifications_of_several_shards_share_an_entry() {
+    let [mut shard, mut relay] = [2, 1].map(|shard| Harness::new(&[3]).on_shard(shard));
+    shard.submit("c", 0, 0);
+    shard.pass_to(&mut relay);
+    relay.submit("c", 0, 1);
+    let sent = relay.turn();
+    assert_eq!(sent.iter().map(content).collect::<Vec<_>>(), [["c 0 [0, 1]"]]);
+    relay.respond(&sent[0], OK, &[("c", 0, ABORTABLE), ("c", 1, OK)]);
+    relay.pass_to(&mut shard);
+    assert_eq!([shard.results(), relay.results()], [[ABORTABLE], [OK]]);
+
+    relay.fixture.set_replicas(key(0), &[-1]);
+    shard.submit("c", 0, 0);
+    shard.pass_to(&mut relay);
+    relay.pass_to(&mut shard);
+    assert_eq!((shard.results(), shard.channel.pending()), (vec![UNAVAILABLE], 0));
 }
