@@ -6,6 +6,10 @@
 use base::{NodeId, Random, SortedMap};
 use metadata::{Broker, Image};
 
+/// From this size on, a cluster without racks also shuffles before a topic's first partition.
+/// Brokers divide their shards among the replica sets, so all should be equally likely.
+const SHUFFLED_BROKERS_MIN: usize = 5;
+
 /// A round-robin list of brokers. Each round starts one position later.
 #[derive(Clone, Debug, Default)]
 struct Ring {
@@ -82,7 +86,12 @@ impl<'a> Placer<'a> {
         let first_rack = if racks.is_empty() { 0 } else { draw(random, racks.len()) };
         let unfenced_brokers = usable.clone().filter(|broker| !broker.fenced).count();
         let brokers = usable.count();
-        Self { random, racks, brokers, unfenced_brokers, round: 0, placed: 0, first_rack }
+        let mut placer =
+            Self { random, racks, brokers, unfenced_brokers, round: 0, placed: 0, first_rack };
+        if placer.racks.len() == 1 && brokers >= SHUFFLED_BROKERS_MIN {
+            placer.shuffle();
+        }
+        placer
     }
 
     /// The replicas of the next partition, or the message for INVALID_REPLICATION_FACTOR.
@@ -226,6 +235,17 @@ mod tests {
             leaders[usize::try_from(placed[0].0).expect("small")] += 1;
         }
         assert_eq!(leaders, [10, 10, 10]);
+    }
+
+    #[test]
+    fn small_topics_use_every_replica_set() {
+        let brokers: Vec<_> = (0..6).map(|id| (id, None, false)).collect();
+        let (image, mut random) = (image_with_brokers(&brokers), Random::new(5));
+        let sets = (0..300).map(|_| {
+            let placed = Placer::new(&image, &mut random).place(3).expect("can be placed");
+            placed.iter().map(|node| 1 << node.0).sum::<u32>()
+        });
+        assert_eq!(SortedSet::from_iter(sets).len(), 20);
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use base::{NodeId, PartitionIndex, ShardId, SortedMap, TopicId, Uuid};
 use metadata::{Image, Partition, RESERVED_DIRECTORIES, SharedMap, Topic};
 
+use crate::preferred_shards;
+use crate::replica_sets::ReplicaSets;
 use crate::shard_loads::{Load, ShardLoads};
 
 /// A partition by the id of its topic: what the image, the shards and the newer requests use.
@@ -96,7 +98,7 @@ impl Placement {
     ///
     /// # Panics
     /// If the node has no data shards.
-    pub fn place_replicas(&mut self, topic: &Topic, node: NodeId) {
+    pub fn place_replicas(&mut self, image: &Image, topic: &Topic, node: NodeId) {
         let loads = topic.partitions.values().map(|partition| Load {
             leaders: usize::from(partition.replicas.first() == Some(&node)),
             replicas: usize::from(partition.has_replica(node)),
@@ -104,8 +106,9 @@ impl Placement {
         let known = self.topics.get(&topic.id).map_or(&[][..], |slots| slots);
         let known = known.iter().map(|slot| slot.load).chain(std::iter::repeat(Load::default()));
         if loads.clone().zip(known).any(|(new, old)| new != old) {
-            let wanted: Vec<_> = loads.zip(self.loads.preferences(topic)).collect();
-            self.assign(topic.id, &wanted);
+            let shards = self.loads.shards().into();
+            let preferred = preferred_shards::of(topic, &ReplicaSets::of(image), shards);
+            self.assign(topic.id, &Vec::from_iter(loads.zip(preferred)));
         }
     }
 
@@ -117,17 +120,47 @@ impl Placement {
         self.assign(topic, &vec![(Load { leaders: 1, replicas: 1 }, None); partitions]);
     }
 
-    /// `wanted` has the load and the preferred shard of each partition.
-    fn assign(&mut self, topic: TopicId, wanted: &[(Load, Option<usize>)]) {
+    /// `wanted` has the load and the preferred shard of each partition. A replica gets the nearest
+    /// shard that keeps first its topic and then the node even, or without a preference the least
+    /// loaded one.
+    fn assign(&mut self, topic: TopicId, wanted: &[(Load, Option<ShardId>)]) {
         let mut slots = self.topics.get(&topic).map_or_else(Vec::new, |slots| slots.to_vec());
         slots.resize(wanted.len().max(slots.len()), Slot::default());
-        let new = slots.iter().zip(wanted).filter(|(slot, _)| slot.owner.is_none());
-        let limit = self.loads.limit(new.map(|(_, (load, _))| *load));
+        let (shards, none) = (self.loads.shards(), Load::default());
+        let (mut of_topic, mut ideal) = (ShardLoads::new(shards), ShardLoads::new(shards));
+        let mut new = Vec::new();
         for (slot, &(load, preferred)) in slots.iter_mut().zip(wanted) {
-            if slot.load != load {
-                let owner =
-                    *slot.owner.get_or_insert_with(|| self.loads.choose(preferred, load, limit));
-                self.loads.replace(owner, std::mem::replace(&mut slot.load, load), load);
+            preferred.into_iter().for_each(|shard| ideal.replace(shard, none, load));
+            let old = std::mem::replace(&mut slot.load, load);
+            if let Some(owner) = slot.owner {
+                self.loads.replace(owner, old, load);
+                of_topic.replace(owner, none, load);
+            } else if load != none {
+                new.push((slot, preferred));
+            }
+        }
+        let (topic_max, node_max) =
+            (ideal.highest(), self.loads.limit(new.iter().map(|it| it.0.load)));
+        // Those that fit go first, so that a displaced replica displaces no other.
+        for may_displace in [false, true] {
+            for (slot, preferred) in new.iter_mut().filter(|(slot, _)| slot.owner.is_none()) {
+                let load = slot.load;
+                let cost = |&shard: &ShardId| match *preferred {
+                    Some(preferred) => (
+                        of_topic.excess(shard, load, topic_max),
+                        self.loads.excess(shard, load, node_max),
+                        shard.0.abs_diff(preferred.0),
+                    ),
+                    None => (none, self.loads.excess(shard, load, none), 0),
+                };
+                slot.owner = match may_displace {
+                    true => (0..shards).map(ShardId).min_by_key(cost),
+                    false => preferred.filter(|shard| cost(shard) == (none, none, 0)),
+                };
+                if let Some(owner) = slot.owner {
+                    self.loads.replace(owner, none, load);
+                    of_topic.replace(owner, none, load);
+                }
             }
         }
         self.topics.insert(topic, slots.into());
@@ -274,7 +307,7 @@ mod tests {
     }
 
     fn owners(placement: &mut Placement, topic: &Topic, node: i32) -> Vec<Option<u16>> {
-        placement.place_replicas(topic, NodeId(node));
+        placement.place_replicas(&Image::default(), topic, NodeId(node));
         let keys =
             topic.partitions.keys().map(|&partition| PartitionKey { topic: topic.id, partition });
         keys.map(|key| placement.owner(key).map(|shard| shard.0)).collect()

@@ -1,6 +1,8 @@
 //! Decides which partition or connection leaves a shard that stays busier than the others
 //! (decision 0067). It runs on the primary shard. All loads are shares of one core.
 
+use std::ops::Range;
+
 use base::{Duration, Instant, Map, ShardId, Token};
 use shard_messages::{BusyReport, PartitionKey};
 
@@ -18,6 +20,9 @@ const MOVED_MIN: f32 = 0.005;
 /// The largest fraction of the difference between two shards that may move. Moving all of it would
 /// only swap their loads.
 const GAP_SHARE_MAX: f32 = 2.0 / 3.0;
+/// A shard of a partition's replica set is preferred to the least busy one if it has at least this
+/// fraction of that one's difference from the source.
+const BAND_GAP_SHARE_MIN: f32 = 0.75;
 /// How long a report is valid. An idle shard sends no reports.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// After a move, the reports of both shards still cover the time before it.
@@ -62,11 +67,13 @@ impl ShardBalancer {
     }
 
     /// Takes a shard's report. Returns the partition or connection to move, and its destination.
+    /// `band` gives the shards that serve a partition's replica set.
     pub fn on_report(
         &mut self,
         now: Instant,
         from: ShardId,
         report: &BusyReport,
+        band: impl FnOnce(PartitionKey) -> Option<Range<usize>>,
     ) -> Option<(Movable, ShardId)> {
         let source = usize::from(from.0);
         let state = &mut self.shards[source];
@@ -84,10 +91,14 @@ impl ShardBalancer {
         if *count < EXCESS_REPORTS {
             return None;
         }
-        let settled = (0..).zip(&self.shards).filter(|(_, it)| it.settles_at <= now);
-        let loads = settled.map(|(shard, it)| (ShardId(shard), it.busy(now)));
-        let (target, least) = loads.min_by(|a, b| a.1.total_cmp(&b.1))?;
+        let (mut target, mut least) = self.least_busy(now, 0..self.shards.len())?;
         let (movable, load) = self.choose(now, report, busy - least)?;
+        if let Movable::Partition(key) = movable
+            && let Some(near) = band(key).and_then(|shards| self.least_busy(now, shards))
+            && busy - near.1 >= (BAND_GAP_SHARE_MIN * (busy - least)).max(load / GAP_SHARE_MAX)
+        {
+            (target, least) = near;
+        }
         for (shard, busy) in [(source, busy - load), (usize::from(target.0), least + load)] {
             let (state, settles_at) = (&mut self.shards[shard], now + SETTLE_TIME);
             *state =
@@ -101,6 +112,12 @@ impl ShardBalancer {
 
     pub fn on_moved(&mut self, now: Instant, key: PartitionKey) {
         self.keep(now, key, STAY_TIME);
+    }
+
+    fn least_busy(&self, now: Instant, shards: Range<usize>) -> Option<(ShardId, f32)> {
+        let settled = shards.filter(|shard| self.shards[*shard].settles_at <= now);
+        let loads = settled.map(|shard| (ShardId(shard as u16), self.shards[shard].busy(now)));
+        loads.min_by(|a, b| a.1.total_cmp(&b.1))
     }
 
     fn is_excessive(&self, now: Instant, busy: f32) -> bool {
@@ -157,7 +174,7 @@ mod tests {
                 let busy = partitions.iter().map(|it| it.1).sum();
                 let report = BusyReport { busy, partitions, connections: Vec::new() };
                 if let Some((Movable::Partition(key), to)) =
-                    balancer.on_report(now, ShardId(shard), &report)
+                    balancer.on_report(now, ShardId(shard), &report, |_| None)
                 {
                     balancer.on_moved(now, key);
                     owners[key.partition.0 as usize] = to.0;
@@ -189,6 +206,23 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_stays_among_the_shards_of_its_replica_set_unless_they_are_busy() {
+        for (neighbour, load, expected) in
+            [(0.0, 0.3, 9), (0.15, 0.3, 9), (0.3, 0.3, 0), (0.15, 0.5, 0)]
+        {
+            let mut balancer = ShardBalancer::new(16);
+            let target = (1..=5).find_map(|second| {
+                let now = Instant::ZERO + Duration::from_secs(second);
+                let report = BusyReport { busy: neighbour, ..BusyReport::default() };
+                balancer.on_report(now, ShardId(9), &report, |_| None);
+                let report = BusyReport { busy: 0.8, partitions: vec![(key(0), load)], ..report };
+                Some(balancer.on_report(now, ShardId(8), &report, |_| Some(8..10))?.1)
+            });
+            assert_eq!(target, Some(ShardId(expected)), "{neighbour} {load}");
+        }
+    }
+
+    #[test]
     fn a_refused_partition_is_proposed_again_and_a_connection_moves_if_it_fits_better() {
         let connection = Token::from_bits(7);
         for (load, expected) in [
@@ -200,7 +234,7 @@ mod tests {
             let report = BusyReport { busy: 0.9, partitions, connections };
             let moves = (1..=20).filter_map(|second| {
                 let now = Instant::ZERO + Duration::from_secs(second);
-                Some((second, balancer.on_report(now, ShardId(3), &report)?.0))
+                Some((second, balancer.on_report(now, ShardId(3), &report, |_| None)?.0))
             });
             assert_eq!(Vec::from_iter(moves.take(expected.len())), expected);
         }

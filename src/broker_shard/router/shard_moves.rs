@@ -6,7 +6,7 @@ use broker_replicas::replicas::{Mobility, MovingReplica};
 use broker_replicas::setup::Setup;
 use broker_services::cluster::Movable;
 use broker_services::tiering::TieringHandover;
-use shard_messages::{BusyReport, MoveNotice, ShardMove};
+use shard_messages::{BusyReport, MoveNotice, PartitionKey, ReplicaSets, ShardMove};
 
 use super::Router;
 use crate::shard_mover::Departure;
@@ -36,7 +36,11 @@ impl Router {
     }
 
     fn balance(&mut self, cx: &mut Context<'_>, from: ShardId, report: &BusyReport) {
-        match self.balancer.on_report(cx.now.mono, from, report) {
+        let band = |key: PartitionKey| {
+            let partition = cx.image?.partition(key.topic, key.partition)?;
+            Some(ReplicaSets::of(cx.image?).shards(partition, cx.setup.data_shards))
+        };
+        match self.balancer.on_report(cx.now.mono, from, report, band) {
             Some((Movable::Partition(key), target)) => {
                 cx.notify_move(cx.setup.quorum, MoveNotice::Propose(key, target));
             }

@@ -78,7 +78,7 @@ impl Publisher {
         }
         for change in &topics {
             if let TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } = change {
-                self.placer.place(topic);
+                self.placer.place(image, topic);
             }
         }
         self.placer.choose_directories(image, &topics, directories);

@@ -54,14 +54,14 @@ impl ShardPlacer {
     }
 
     /// Places the local replicas of a topic as soon as its name is free.
-    pub(super) fn place(&mut self, topic: &Topic) {
+    pub(super) fn place(&mut self, image: &Image, topic: &Topic) {
         if self.settled.is_empty() {
             return;
         }
         if self.deleting.contains_key(&topic.name) {
             self.waiting.insert(topic.id);
         } else {
-            self.placement.place_replicas(topic, self.node);
+            self.placement.place_replicas(image, topic, self.node);
         }
     }
 
@@ -109,7 +109,7 @@ impl ShardPlacer {
         let before = waiting.len();
         for id in waiting {
             if let Some(topic) = image.topic(id) {
-                self.place(topic);
+                self.place(image, topic);
             }
         }
         self.waiting.len() < before
@@ -148,12 +148,12 @@ mod tests {
             placer.placement().owner(key)
         };
         let first = created(&mut image, 1);
-        placer.place(&first);
+        placer.place(&image, &first);
         assert_eq!(owner(&placer, 1), Some(ShardId(0)));
         removed(&mut image, 1);
         placer.remove(&first, Offset(10));
         let second = created(&mut image, 2);
-        placer.place(&second);
+        placer.place(&image, &second);
         assert_eq!(owner(&placer, 2), None);
         assert!(!placer.settled(ShardId(0), Offset(10), &image));
         assert!(!placer.settled(ShardId(1), Offset(9), &image));
@@ -166,15 +166,15 @@ mod tests {
     fn deleting_an_unplaced_topic_does_not_block_its_name() {
         let (mut image, mut placer) = (Image::default(), ShardPlacer::new(NodeId(1), 1));
         let first = created(&mut image, 1);
-        placer.place(&first);
+        placer.place(&image, &first);
         removed(&mut image, 1);
         placer.remove(&first, Offset(10));
         let second = created(&mut image, 2);
-        placer.place(&second);
+        placer.place(&image, &second);
         removed(&mut image, 2);
         placer.remove(&second, Offset(12));
         let third = created(&mut image, 3);
-        placer.place(&third);
+        placer.place(&image, &third);
         assert!(placer.settled(ShardId(0), Offset(10), &image), "offset 12 needs no rename");
     }
 }
