@@ -91,6 +91,13 @@ pub enum Residency {
     Unknown,
 }
 
+/// What `cachestat` reports for a range.
+#[derive(Clone, Copy)]
+struct PageCounts {
+    cached: u64,
+    dirty: u64,
+}
+
 impl OpenFile {
     /// Opens `path` for reading and writing. Without `create`, it falls back to read-only access.
     ///
@@ -148,7 +155,13 @@ impl OpenFile {
 
     /// Whether a write at `position` would first read the start of its page from the disk.
     pub fn needs_read_before_write(&self, position: u64) -> bool {
-        page_start(position) < position && self.residency(position - 1, 1) != Residency::Resident
+        if page_start(position) == position {
+            return false;
+        }
+        // No read is in flight for a page that still has the previous append, so it needs no probe.
+        let counts = self.page_counts(position - 1, 1).ok();
+        counts.is_none_or(|it| it.dirty == 0)
+            && self.probe(position - 1, 1, counts) != Residency::Resident
     }
 
     /// The disk index from [`Self::set_disk`].
@@ -462,10 +475,14 @@ impl OpenFile {
 
     /// Whether a range is in the page cache, so that `sendfile` will not wait for the disk.
     pub fn residency(&self, position: u64, length: u64) -> Residency {
+        self.probe(position, length, self.page_counts(position, length).ok())
+    }
+
+    /// Older kernels and some seccomp profiles lack `cachestat`, and so have no `counts`.
+    fn probe(&self, position: u64, length: u64, counts: Option<PageCounts>) -> Residency {
         let end = position + length.max(1);
         let pages = pages_spanned(position..end, *PAGE_BYTES);
-        // Older kernels and some seccomp profiles lack `cachestat`.
-        let cached = self.cached_pages(position, length).ok().map(|cached| cached >= pages);
+        let cached = counts.map(|it| it.cached >= pages);
         if cached == Some(false) {
             return Residency::Cold;
         }
@@ -483,11 +500,12 @@ impl OpenFile {
             }
         };
         let between = (position..end).step_by(PROBE_STRIDE_BYTES as usize).skip(1).map(|at| at - 1);
-        let mut probes = [position].into_iter().chain(between).chain([end - 1]);
+        let mut probes =
+            [position].into_iter().chain(between).chain((length > 1).then_some(end - 1));
         probes.find_map(probe).unwrap_or(Residency::Resident)
     }
 
-    fn cached_pages(&self, position: u64, length: u64) -> io::Result<u64> {
+    fn page_counts(&self, position: u64, length: u64) -> io::Result<PageCounts> {
         let range = [position, length];
         // Cached, dirty, under writeback, evicted and recently evicted pages.
         let mut counts = [0_u64; 5];
@@ -497,7 +515,7 @@ impl OpenFile {
             libc::syscall(SYS_CACHESTAT, self.file.as_raw_fd(), range.as_ptr(), counts, 0)
         };
         checked(result as isize)?;
-        Ok(counts[0])
+        Ok(PageCounts { cached: counts[0], dirty: counts[1] })
     }
 
     /// Checks that the file is open for writing.
@@ -667,6 +685,37 @@ mod tests {
     }
 
     #[test]
+    fn an_append_probes_a_clean_page_once_and_a_dirty_one_never() {
+        let program = std::env::current_exe().expect("a path");
+        let directory = tempfile::tempdir_in(program.parent().expect("a parent")).expect("created");
+        let file = open(&directory.path().join("f"), true).expect("opens");
+        // A kernel may lack these counters.
+        let Ok(counters) = File::open("/proc/thread-self/io") else { return };
+        let reads = || -> u64 {
+            let mut text = [0; 512];
+            std::os::unix::fs::FileExt::read_at(&counters, &mut text, 0).expect("reads");
+            let text = String::from_utf8_lossy(&text);
+            text.lines().find_map(|it| it.strip_prefix("syscr: ")?.parse().ok()).expect("a count")
+        };
+        let check = || {
+            let before = reads();
+            (file.needs_read_before_write(3), reads() - before - 1)
+        };
+        file.write(&[Bytes::from_static(b"abc")], 0).expect("writes");
+        let after_write = check();
+        // The kernel may write the page back at any time.
+        if file.page_counts(0, 1).is_ok_and(|it| it.dirty == 1) {
+            assert_eq!(after_write, (false, 0));
+        }
+        file.file.sync_all().expect("synced");
+        assert!(check().1 <= 1);
+        file.evict();
+        if file.page_counts(0, 1).is_ok_and(|it| it.cached == 0) {
+            assert_eq!(check(), (true, 0));
+        }
+    }
+
+    #[test]
     fn disabled_readahead_caches_no_extra_pages() {
         const HALF: u64 = 512 << 10;
         let program = std::env::current_exe().expect("a path");
@@ -678,13 +727,13 @@ mod tests {
         fadvise(&*file.file, 0, None, Advice::DontNeed).expect("evicts");
         file.disable_readahead();
         // Older kernels lack `cachestat`. Eviction may have missed single pages.
-        let Ok(before) = file.cached_pages(HALF, HALF) else { return };
+        let Ok(before) = file.page_counts(HALF, HALF) else { return };
         let mut page = vec![0; *PAGE_BYTES as usize];
         for position in (0..HALF).step_by(*PAGE_BYTES as usize) {
             std::os::unix::fs::FileExt::read_exact_at(&*file.file, &mut page, position)
                 .expect("reads");
         }
-        assert!(file.cached_pages(HALF, HALF).expect("cachestat works") <= before);
+        assert!(file.page_counts(HALF, HALF).expect("cachestat works").cached <= before.cached);
     }
 
     #[test]

@@ -103,7 +103,7 @@ mod tests {
     fn readahead_covers_its_whole_window_from_the_first_missing_request() {
         let file = cold_file();
         // Without `cachestat`, the probes themselves would fill the holes of this file.
-        if file.cached_pages(0, 1).is_err() {
+        if file.page_counts(0, 1).is_err() {
             return;
         }
         assert_eq!(file.read_ahead(10..20, REQUEST_BYTES), REQUEST_BYTES - 10);
