@@ -45,19 +45,43 @@ impl Frames {
     pub(crate) fn new(topic: &Topic, version: i16, shape: &BatchShape) -> Result<Self, String> {
         let partitions = topic.partitions.max(1);
         let count = FRAMES_MIN.next_multiple_of(partitions as usize);
+        let requests = (0..partitions).cycle().take(count).map(|partition| match shape.keyed {
+            true => 0..partitions,
+            false => partition..partition + 1,
+        });
+        Self::build(topic, version, shape, requests)
+    }
+
+    /// Requests for `width` random partitions each. If that divides the number of partitions, they
+    /// all get equally many batches.
+    pub(crate) fn scattered(
+        topic: &Topic,
+        version: i16,
+        shape: &BatchShape,
+        width: usize,
+        seed: u64,
+    ) -> Result<Self, String> {
+        assert!(width <= topic.partitions as usize, "a request lists a partition only once");
+        let (mut random, mut requests) = (Random::new(seed), Vec::new());
+        let mut partitions = Vec::from_iter(0..topic.partitions);
+        while requests.len() < FRAMES_MIN {
+            partitions.sort_by_cached_key(|_| random.next_u64());
+            requests.extend(partitions.chunks_exact(width).map(<[i32]>::to_vec));
+        }
+        Self::build(topic, version, shape, requests)
+    }
+
+    /// Takes the partitions of each request.
+    fn build(
+        topic: &Topic,
+        version: i16,
+        shape: &BatchShape,
+        requests: impl IntoIterator<Item: IntoIterator<Item = i32>>,
+    ) -> Result<Self, String> {
         let mut random = Random::new(SEED);
-        let mut built = Self {
-            frames: Vec::with_capacity(count),
-            payload_bytes: 0,
-            records: 0,
-            version,
-            acks: shape.acks,
-        };
-        for (number, partition) in (0..count as i32).zip((0..partitions).cycle()) {
-            let of_request = match shape.keyed {
-                true => 0..partitions,
-                false => partition..partition + 1,
-            };
+        let mut built =
+            Self { frames: Vec::new(), payload_bytes: 0, records: 0, version, acks: shape.acks };
+        for (number, of_request) in (0..).zip(requests) {
             (built.payload_bytes, built.records) = (0, 0);
             let mut partition_data = Vec::new();
             for index in of_request {
@@ -122,7 +146,7 @@ fn batch(shape: &BatchShape, random: &mut Random) -> (Bytes, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::Uuid;
+    use base::{SortedSet, Uuid};
     use protocol::RequestFrame;
     use records::single_batch;
 
@@ -151,6 +175,21 @@ mod tests {
             assert_eq!(bytes.len(), frames.payload_bytes);
             single_batch(bytes, true).expect("a batch").check_crc().expect("its CRC");
         }
+    }
+
+    #[test]
+    fn scattered_requests_differ_and_load_all_partitions_equally() {
+        let shape = BatchShape { batch_bytes: 0, record_bytes: 1, keyed: true, acks: -1 };
+        let topic = Topic { name: "t".to_owned(), id: Uuid([3; 16]), partitions: 64 };
+        let (mut batches, mut distinct) = ([0; 64], SortedSet::new());
+        for frame in Frames::scattered(&topic, 13, &shape, 16, 0).unwrap().frames {
+            let frame = RequestFrame::decode(frame.slice(4..)).unwrap();
+            let listed = frame.body::<ProduceRequest>().unwrap().topic_data.remove(0);
+            let listed = SortedSet::from_iter(listed.partition_data.iter().map(|it| it.index));
+            listed.iter().for_each(|index| batches[*index as usize] += 1);
+            distinct.insert(Vec::from_iter(listed.iter().copied()));
+        }
+        assert_eq!((batches, distinct.len()), ([16; 64], FRAMES_MIN));
     }
 
     #[test]

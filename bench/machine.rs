@@ -1,6 +1,8 @@
 //! The machine that measures: its description, and the cores of the server and the client.
 
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 use std::{fs, thread};
 
 use core_affinity::CoreId;
@@ -17,6 +19,23 @@ pub(crate) fn machine() -> String {
         processor.lines().filter_map(|line| line.strip_prefix("model name\t: ")).collect();
     let model = models.first().unwrap_or(&"unknown");
     format!("{} cores ({model}), Linux {}", models.len(), kernel.trim())
+}
+
+/// The CPUs that this thread may use, grouped by physical core, one socket after the other.
+pub(crate) fn physical_cores() -> Result<Vec<Vec<usize>>, String> {
+    let mut cores = BTreeMap::<_, Vec<usize>>::new();
+    for CoreId { id } in core_affinity::get_core_ids().ok_or("cannot list the CPUs")? {
+        let read = |name| first_number(&format!("/sys/devices/system/cpu/cpu{id}/topology/{name}"));
+        let core = read("thread_siblings_list").unwrap_or(id as u64);
+        cores.entry((read("physical_package_id"), core)).or_default().push(id);
+    }
+    Ok(cores.into_values().collect())
+}
+
+/// The time for which the calling thread has run.
+pub(crate) fn thread_cpu_time() -> Result<Duration, String> {
+    let path = "/proc/thread-self/schedstat";
+    first_number(path).map(Duration::from_nanos).ok_or_else(|| format!("cannot read {path}"))
 }
 
 /// The machine's physical memory.
@@ -50,4 +69,8 @@ pub(crate) fn on_server_core<T: Send>(launch: impl FnOnce() -> T + Send) -> T {
         launch()
     };
     thread::scope(|scope| scope.spawn(pinned).join()).expect("launching does not panic")
+}
+
+fn first_number(path: &str) -> Option<u64> {
+    fs::read_to_string(path).ok()?.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
 }

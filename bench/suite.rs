@@ -21,6 +21,7 @@ mod perf;
 mod restart;
 mod rows;
 mod s3_sink;
+mod scaling;
 mod security;
 mod session;
 mod shards;

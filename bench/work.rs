@@ -78,11 +78,15 @@ impl Produce {
         connections: usize,
     ) -> Result<Self, String> {
         let frames = Frames::new(topic, client.version::<ProduceRequest>()?, shape)?;
+        Ok(Self::of(frames, connections))
+    }
+
+    pub(crate) fn of(frames: Frames, connections: usize) -> Self {
         // Each connection begins with another partition.
         let position =
             |connection| (connection % frames.frames.len(), connection % frames.frames.len());
         let positions = (0..connections).map(position).collect();
-        Ok(Self { frames, positions })
+        Self { frames, positions }
     }
 
     /// Bytes of the batches of one request.

@@ -1,7 +1,7 @@
-//! Many idempotent producers that spread their records over many partitions, and one consumer.
+//! Many idempotent producers that spread their records over many partitions, and their consumers.
 //!
 //! A producer's first batch for a partition creates state on every replica. So all rounds are
-//! intervals of one run, and each lasts until every producer has visited every partition. The
+//! intervals of one run, and each lasts until the producers have visited their partitions. The
 //! first batches then fall into the first round, which is always a warm-up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,15 +9,22 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use loadgen::{Interval, Partitioner, Rate, Workload, number, run_step};
+use loadgen::{Compression, Interval, Keys, Partitioner, Rate, Workload, number, run_step};
 
 use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use crate::servers::Target;
+use crate::statistics::median;
 
+/// The column with the end-to-end p99 in milliseconds.
+pub(super) const P99: &str = "p99";
 const PRODUCERS: u32 = 100;
 const PARTITIONS: u64 = 1_000;
 const RECORDS_PER_SECOND: u64 = 5_000;
+const NORMAL_TOPICS: u32 = 10;
+const NORMAL_RECORDS_PER_SECOND: u64 = 2_000;
+/// Each consumer commits once in this time.
+const NORMAL_ROUND_SECONDS: f64 = 5.0;
 /// For the few partitions of a smoke run.
 const ROUND_SECONDS_MIN: f64 = 2.0;
 /// The part of the records that Corelane must acknowledge and deliver in time. A server that falls
@@ -29,25 +36,58 @@ pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
     let partitions = session.count(PARTITIONS);
     let topic = session.testbed.topic(partitions as i32)?.name;
     let pass = f64::from(PRODUCERS) * partitions as f64 / RECORDS_PER_SECOND as f64;
-    let round = Duration::from_secs_f64(pass.max(ROUND_SECONDS_MIN));
+    let load = Workload {
+        producers: PRODUCERS,
+        partitioner: Partitioner::RoundRobin,
+        fetch_sessions: false,
+        ..Workload::default()
+    };
+    measure(session, &topic, load, RECORDS_PER_SECOND, pass)
+}
+
+/// The same for ten applications, each with a topic, keyed and compressed records, and a group.
+pub(super) fn normal_case(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let load = Workload {
+        topics: NORMAL_TOPICS,
+        clients_per_topic: true,
+        producers: 2,
+        keys: Keys::Uniform,
+        compression: Compression::Lz4,
+        groups: 1,
+        consumers: 3,
+        ..Workload::default()
+    };
+    let (topic, partitions) = ("normal", session.count(PARTITIONS / u64::from(NORMAL_TOPICS)));
+    for name in load.topic_names(topic) {
+        session.testbed.create_topic(&name, partitions as i32, &[])?;
+    }
+    let rate = session.count(NORMAL_RECORDS_PER_SECOND);
+    measure(session, topic, load, rate, session.seconds(NORMAL_ROUND_SECONDS))
+}
+
+fn measure(
+    session: &mut Session<'_>,
+    topic: &str,
+    load: Workload,
+    records_per_second: u64,
+    round_seconds: f64,
+) -> Result<Measurement, String> {
+    let round = Duration::from_secs_f64(round_seconds.max(ROUND_SECONDS_MIN));
     let load = Workload {
         // The last round stops the load before this time.
         duration: (session.warmup_max + round * (MEASURED_ROUNDS as u32 + 2)).as_secs_f64(),
         warmup: 0.0,
-        producers: PRODUCERS,
         linger_ms: 5,
-        partitioner: Partitioner::RoundRobin,
         idempotence: true,
-        fetch_sessions: false,
-        ..Workload::default()
+        ..load
     };
     let mut cluster = session.testbed.cluster.fork();
     let (stop, (sender, intervals)) = (&AtomicBool::new(false), channel());
     let (measured, step) = thread::scope(|scope| {
         let client = scope.spawn(move || {
-            let rate = Rate(Some(RECORDS_PER_SECOND));
+            let rate = Rate(Some(records_per_second));
             let mut report = |interval: &Interval| drop(sender.send(interval.clone()));
-            run_step(&mut cluster, &topic, &load, rate, round, stop, &mut report)
+            run_step(&mut cluster, topic, &load, rate, round, stop, &mut report)
         });
         let measured = measure_rounds(session, &intervals, round);
         stop.store(true, Ordering::SeqCst);
@@ -57,9 +97,12 @@ pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
     if session.testbed.setup.target == Target::Corelane && !session.smoke {
         let rates = step.timeline.iter().map(|it| it.records_per_second);
         let rates = Vec::from_iter(rates.take(measured.rounds.len()));
-        check_sustained(&rates, step.acknowledged, step.consumed.unwrap_or(0))?;
+        check_sustained(records_per_second, &rates, step.acknowledged, step.consumed.unwrap_or(0))?;
     }
-    Ok(measured)
+    let rounds = step.timeline.iter().take(measured.rounds.len()).rev().take(MEASURED_ROUNDS);
+    let p99 = median(rounds.filter_map(|it| it.end_to_end_p99_ms).collect());
+    let table = p99.map(|it| [(P99.to_owned(), it)].into()).into_iter().collect();
+    Ok(Measurement { table, ..measured })
 }
 
 /// The client drops its end of `intervals` when it fails or its duration is over.
@@ -83,11 +126,16 @@ fn measure_rounds(
     })
 }
 
-/// Takes the acknowledged records per second of each round, and the totals of the run.
-fn check_sustained(rates: &[f64], acknowledged: u64, consumed: u64) -> Result<(), String> {
+/// Takes the target in records per second, what each round reached, and the totals of the run.
+fn check_sustained(
+    target: u64,
+    rates: &[f64],
+    acknowledged: u64,
+    consumed: u64,
+) -> Result<(), String> {
     let rate = rates.iter().rev().take(MEASURED_ROUNDS).sum::<f64>() / MEASURED_ROUNDS as f64;
-    if rate < SUSTAINED * RECORDS_PER_SECOND as f64 {
-        Err(format!("only {rate:.0} of {RECORDS_PER_SECOND} records/s were acknowledged"))
+    if rate < SUSTAINED * target as f64 {
+        Err(format!("only {rate:.0} of {target} records/s were acknowledged"))
     } else if (consumed as f64) < SUSTAINED * acknowledged as f64 {
         Err(format!("only {consumed} of {acknowledged} acknowledged records were consumed"))
     } else {
@@ -102,9 +150,9 @@ mod tests {
     #[test]
     fn the_measured_rounds_and_the_consumer_must_keep_up() {
         let steady = [100.0, 4_000.0, 4_600.0, 5_000.0];
-        assert_eq!(check_sustained(&steady, 100, 91), Ok(()));
-        assert!(check_sustained(&steady, 100, 89).unwrap_err().contains("89 of 100"));
+        assert_eq!(check_sustained(5_000, &steady, 100, 91), Ok(()));
+        assert!(check_sustained(5_000, &steady, 100, 89).unwrap_err().contains("89 of 100"));
         let slow = [9_000.0, 4_400.0, 4_400.0, 4_400.0];
-        assert!(check_sustained(&slow, 100, 100).unwrap_err().contains("4400 of 5000"));
+        assert!(check_sustained(5_000, &slow, 100, 100).unwrap_err().contains("4400 of 5000"));
     }
 }

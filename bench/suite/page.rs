@@ -1,6 +1,7 @@
 //! Renders the benchmark pages and the README's table from stored results.
 
 mod goals;
+mod plot;
 mod table;
 
 use std::collections::BTreeMap;
@@ -13,10 +14,11 @@ use loadgen::number;
 pub(super) use self::goals::goal_table;
 use self::table::{Table, stored};
 use super::rows::{
-    COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SOAK, backend_jobs, shard_jobs, sustained_jobs,
+    COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs, shard_jobs,
+    sustained_jobs,
 };
 use super::store::Store;
-use super::{counts, shards};
+use super::{counts, scaling, shards};
 use crate::sustained::Figures;
 
 /// The README has its table between two of these lines.
@@ -54,8 +56,11 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
         .replace("{backends}\n", &backend_table(store))
         .replace("{counts}\n", &count_table(store))
         .replace("{shards}\n", &shard_table(store))
+        .replace("{scaling}\n", &scaling_table(store))
         .replace("{soak}\n", &soak_table(store));
+    let curve = |job: Job| (job.1.target.name(), stored(store, job).unwrap_or_default().table);
     let mut pages = vec![
+        (output.join("benchmarks/scaling.svg"), plot::render(&SCALING_JOBS.map(curve))),
         (output.join("benchmarks.md"), questions),
         (output.join("contributing/goals.md"), goals),
         (output.join("contributing/benchmarking.md"), details),
@@ -145,6 +150,24 @@ fn shard_table(store: &Store) -> String {
     table.finish()
 }
 
+fn scaling_table(store: &Store) -> String {
+    let counts = [scaling::CORES, scaling::CLIENT_CORES];
+    let figures = [scaling::PEAK, scaling::P99, scaling::NODE_BUSY, scaling::CLIENT_BUSY];
+    let columns = [&counts[..], &figures].concat();
+    let rule = "--:|".repeat(columns.len());
+    let heading = format!("| Server | {} |\n|---|{rule}", columns.join(" | "));
+    let mut table = Table::new(store, &heading, SCALING_JOBS);
+    for job in SCALING_JOBS {
+        let server = table.marked(job.1.target.name(), job);
+        for line in stored(store, job).unwrap_or_default().table {
+            let counts = counts.map(|it| line.get(it).map(f64::to_string).unwrap_or_default());
+            let figures = figures.map(|it| number(line.get(it).copied()));
+            table.push(&[&server, &counts.join(" | "), &figures.join(" | ")]);
+        }
+    }
+    table.finish()
+}
+
 fn soak_table(store: &Store) -> String {
     let mut table = Table::new(store, "| Memory at the end | Outcome |\n|--:|---|", [SOAK]);
     let (memory, result) = (table.cell(SOAK), stored(store, SOAK).unwrap_or_default());
@@ -186,7 +209,7 @@ mod tests {
             publish(&docs, &store).unwrap();
         }
         let pages = pages(&docs, &store).unwrap();
-        assert_eq!(pages.len(), 4);
+        assert_eq!(pages.len(), 5);
         for (path, text) in pages {
             assert!(
                 fs::read_to_string(&path).is_ok_and(|stored| stored == text),

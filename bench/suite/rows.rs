@@ -15,7 +15,7 @@ use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
 use super::{acls, backlog, balancing, compaction, election, fleet, groups, metadata, monitoring};
 use super::{native, restart, security, shards, share, soak, sustained, tiered, transactions};
-use super::{volumes, workloads};
+use super::{scaling, volumes, workloads};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::servers::Target;
 use crate::sustained::Figures;
@@ -159,6 +159,19 @@ pub(super) const ROWS: &[Row] = &[
         .named("fleet-release")
         .in_one_run()
         .goal(AtMost(0.6)),
+    versus(
+        "RF 3, TLS, keys, lz4, groups, 1,000 partitions: CPU",
+        NORMAL,
+        CORELANE_TLS_3,
+        KAFKA_TLS_3,
+    ),
+    versus(
+        "RF 3, TLS, keys, lz4, groups, 1,000 partitions: end-to-end p99",
+        NORMAL.column(fleet::P99, "ms"),
+        CORELANE_TLS_3,
+        KAFKA_TLS_3,
+    )
+    .named("normal-p99"),
     versus("RF 3, short rounds: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
     versus(
         "RF 3, short rounds at half of Kafka's peak: end-to-end p99",
@@ -199,6 +212,8 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.03)),
     cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
     cores("cores-small", "One node on two cores, unbatched 100 B records: CPU", SMALL),
+    versus("One node on all cores but the client's: peak throughput", SCALING, CORELANE_1, KAFKA_1)
+        .in_one_run(),
     alone("A request for 64 partitions on 64 shards: CPU", WIDE_CPU, SHARDS_64)
         .against((WIDE_CPU, SHARDS_2), "2 shards")
         .named("shards-wide")
@@ -385,6 +400,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("Does rebuilding a replica slow producers?", CATCH_UP.name),
     ("What if many segments roll at once?", "wide-p99"),
     ("What does syncing every record cost?", VOLUME_SYNCED.name),
+    ("What does typical traffic cost?", NORMAL.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
     ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
@@ -481,9 +497,16 @@ pub(super) const GLOMMIO_3: Setup = Setup {
 };
 const ADMIN: Setup = Setup { name: "corelane-admin", settings: monitoring::SETTINGS, ..CORELANE_1 };
 const ADMIN_PINNED: Setup = Setup { name: "corelane-admin-pinned", pinned: true, ..ADMIN };
-const CORELANE_TLS: Setup =
-    Setup { name: "corelane-tls", secure: Some(security::tls), ..CORELANE_1 };
+const CORELANE_TLS: Setup = Setup {
+    name: "corelane-tls",
+    settings: security::SINGLE_NODE,
+    secure: Some(security::tls),
+    ..CORELANE_1
+};
 const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..CORELANE_TLS };
+const CORELANE_TLS_3: Setup =
+    Setup { name: "corelane-tls-3", secure: Some(security::tls), ..CORELANE_3 };
+const KAFKA_TLS_3: Setup = Setup { name: "kafka-tls-3", target: Target::Kafka, ..CORELANE_TLS_3 };
 const CORELANE_GROUPS: Setup = Setup { name: "corelane-groups", ..CORELANE_3 };
 const KAFKA_GROUPS: Setup = Setup { name: "kafka-groups", ..KAFKA_3 };
 const CORELANE_LARGE: Setup =
@@ -587,6 +610,9 @@ const RF3_WIDE: Load = last("rf3-wide", "µs/record", |it| {
 });
 const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
 const FLEET: Load = last("fleet", "µs/record", fleet::cpu);
+const NORMAL: Load = last("normal", "µs/record", fleet::normal_case);
+const SCALING: Load =
+    last("scaling", "records/s", |it| scaling::run(it, it.store.get("scaling", KAFKA_1.name)));
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
 const RF3_LATENCY: Load =
     load("rf3-latency", "ms", |it| native::replicated(it, Some(half(it, (RF3_PEAK, KAFKA_3))?)));
@@ -670,6 +696,9 @@ pub(super) const COUNTS: [(Request, Job); 4] = [
     (Request::Commit, (COUNT_COMMIT, COUNTED)),
     (Request::Heartbeat, (COUNT_HEARTBEAT, COUNTED)),
 ];
+
+/// The curves of the plot.
+pub(super) const SCALING_JOBS: [Job; 2] = [(SCALING, CORELANE_1), (SCALING, KAFKA_1)];
 
 pub(super) const SOAK: Job =
     (last("soak", "MB", soak::run), Setup { name: "corelane-soak", ..CORELANE_RETENTION });

@@ -15,6 +15,12 @@ use super::store::Measurement;
 use super::testbed::resident_megabytes;
 use crate::cluster::Secured;
 
+/// Lets a consumer join its group at once on a single node.
+pub(super) const SINGLE_NODE: &[(&str, &str)] = &[
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("offsets.topic.replication.factor", "1"),
+    ("offsets.topic.num.partitions", "1"),
+];
 /// Stays below the common limit of 1,024 descriptors.
 const IDLE_CONNECTIONS: u64 = 900;
 const HANDSHAKE_THREADS: u32 = 10;
@@ -31,13 +37,7 @@ pub(super) fn tls(directory: &Path) -> Result<Secured, String> {
     let path = directory.join("node.pem").display().to_string();
     std::fs::write(&path, output.stdout).map_err(|error| format!("writing {path}: {error}"))?;
     let client = [("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &path)];
-    let server = [
-        ("ssl.keystore.type", "PEM"),
-        ("ssl.keystore.location", &path),
-        ("group.initial.rebalance.delay.ms", "0"),
-        ("offsets.topic.replication.factor", "1"),
-        ("offsets.topic.num.partitions", "1"),
-    ];
+    let server = [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path)];
     let owned = |(key, value): &(&str, &str)| (key.to_string(), value.to_string());
     Ok(Secured {
         protocol: "SSL",

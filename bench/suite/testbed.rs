@@ -75,6 +75,17 @@ impl Testbed {
         directory: &Path,
         binary: Option<&Path>,
     ) -> Result<Self, String> {
+        Self::start_with(setup, directory, binary, &[], &[])
+    }
+
+    /// The same with further settings, and a command that runs each node.
+    pub(super) fn start_with(
+        setup: Setup,
+        directory: &Path,
+        binary: Option<&Path>,
+        settings: &[(&str, &str)],
+        wrapper: &[String],
+    ) -> Result<Self, String> {
         let secrets = TempDir::with_prefix_in("bench-", directory)
             .map_err(|error| format!("creating a directory: {error}"))?;
         let secured = setup.secure.map(|secure| secure(secrets.path())).transpose()?;
@@ -91,7 +102,7 @@ impl Testbed {
         let object_store = setup.tiering.map(ObjectStore::start).transpose()?;
         let tiering = object_store.as_ref().map(|store| store.settings(setup.target));
         let tiering = tiering.transpose()?.unwrap_or_default();
-        let settings = [&PROMPT_DELETION, setup.settings, &tiering.pairs()].concat();
+        let settings = [&PROMPT_DELETION, setup.settings, settings, &tiering.pairs()].concat();
         let mut nodes = cluster::format(
             setup.target,
             &launch,
@@ -104,6 +115,7 @@ impl Testbed {
         nodes[..setup.counted_nodes]
             .iter_mut()
             .for_each(|node| callgrind::wrap(node, setup.simulates_caches));
+        nodes.iter_mut().for_each(|node| node.wrapper.extend(wrapper.iter().map(Into::into)));
         nodes.iter_mut().try_for_each(Node::spawn)?;
         let addresses = brokers(&nodes).map(|node| node.address.to_string()).collect();
         let cluster = Session::new(addresses, ClientSettings::from_properties(&client_properties)?);
