@@ -49,7 +49,7 @@ impl Mail {
     }
 
     /// Sends a request to `to`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn request(
         &mut self,
         effects: &mut Effects<Message>,
@@ -65,7 +65,7 @@ impl Mail {
     }
 
     /// Replies to a request of `to`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn reply(
         &mut self,
         effects: &mut Effects<Message>,

@@ -1,5 +1,7 @@
 //! A data shard as a machine: its steps, turns and wake-ups.
 
+use std::sync::Arc;
+
 use base::{Duration, Instant, Now, Random};
 use broker_replicas::context::Context;
 use broker_replicas::files::PendingFileSteps;
@@ -15,7 +17,7 @@ use crate::router::Router;
 #[derive(Debug)]
 pub struct Shard {
     setup: Setup,
-    view: Option<Published>,
+    view: Option<Arc<Published>>,
     mail: Mail,
     files: PendingFileSteps,
     /// The wake-up that the driver has been asked for.
@@ -89,7 +91,7 @@ impl Shard {
     ) -> (&'a mut Router, Context<'a>) {
         let Self { setup, view, mail, files, router, .. } = self;
         let now = view.as_ref().map_or(now, |view| view.time.correct(now));
-        let (view, image) = (view.as_ref(), view.as_ref().map(|view| &*view.image));
+        let (view, image) = (view.as_deref(), view.as_ref().map(|view| &*view.image));
         (router, Context { now, effects, mail, files, setup, view, image, last_topic: None.into() })
     }
 }

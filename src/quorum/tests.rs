@@ -67,7 +67,7 @@ impl Machine for ScriptedShard {
     fn step(&mut self, _: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
             Event::Mesh { message: Message::Published(published), .. } => {
-                self.received.borrow_mut().published.push(published);
+                self.received.borrow_mut().published.push(Published::clone(&published));
             }
             Event::Mesh { message: Message::Reply { body: Reply::Quorum(reply), .. }, .. } => {
                 self.is_waiting = false;

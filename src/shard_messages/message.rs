@@ -40,7 +40,7 @@ pub enum Message {
         body: Reply,
     },
     /// The newest metadata, for every data shard. It travels in the latest-wins slot.
-    Published(Published),
+    Published(Arc<Published>),
     /// From the primary shard: the content and state of the log directories and, until every shard
     /// has started, the metadata by which strays were chosen. It travels in the latest-wins slot.
     Found(Arc<[LogDirectory]>, Option<Arc<Published>>),
@@ -53,6 +53,10 @@ pub enum Message {
         connections: u32,
     },
 }
+
+// Every event and effect is as large as a message, and is moved several times. Above 128 bytes each
+// move calls `memcpy`, and the driver adds 16. Box a variant that does not fit.
+const _: () = assert!(size_of::<Message>() <= 112);
 
 /// The cluster at one offset of the metadata log, and where its partitions live on this node.
 #[derive(Clone, Debug)]

@@ -66,7 +66,7 @@ impl Machine for Proposer {
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.quorum.end_of_turn(now, effects);
         let mut posted = effects.as_slice().iter().rev().filter_map(|effect| match effect {
-            Effect::Post { message: Message::Published(view), .. } => Some(view),
+            Effect::Post { message: Message::Published(view), .. } => Some(&**view),
             _ => None,
         });
         if let Some(view) = posted.next() {

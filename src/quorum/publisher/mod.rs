@@ -154,8 +154,9 @@ impl Publisher {
             is_obsolete,
             time: self.time,
         };
+        let published = Arc::new(published);
         for shard in 0..self.data_shards {
-            let message = Message::Published(published.clone());
+            let message = Message::Published(Arc::clone(&published));
             effects.push(Effect::Post { to: ShardId(shard), message });
         }
     }

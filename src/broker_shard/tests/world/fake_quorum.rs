@@ -101,7 +101,7 @@ impl FakeQuorum {
                 broker_epoch: Some(1),
                 incarnation: base::Uuid::ZERO,
             };
-            effects.push(Effect::Post { to, message: Message::Published(published) });
+            effects.push(Effect::Post { to, message: Message::Published(published.into()) });
         }
     }
 

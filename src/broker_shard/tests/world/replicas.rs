@@ -182,7 +182,10 @@ impl Quorum {
                 broker_epoch: self.broker_epoch,
                 incarnation: Uuid::ZERO,
             };
-            effects.push(Effect::Post { to: ShardId(0), message: Message::Published(published) });
+            effects.push(Effect::Post {
+                to: ShardId(0),
+                message: Message::Published(published.into()),
+            });
         }
         effects.push(Effect::WakeAt(now.mono + METADATA_DELAY));
     }
