@@ -5,7 +5,7 @@ use bytes::Bytes;
 use io_api::Part;
 
 /// Copying records of this size costs less than sending them as a separate part.
-const COPIED_PART_BYTES_MAX: usize = 1 << 10;
+const COPIED_PART_BYTES_MAX: usize = 2 << 10;
 /// No records are copied into a frame that has reached this size.
 const COPYING_FRAME_BYTES_MAX: usize = 256 << 10;
 /// A frame that is expected to exceed this size is written into its own allocation.

@@ -15,7 +15,7 @@ use super::*;
 const ROUNDS: u64 = 30;
 const CORRELATION_ID: i32 = 77;
 /// Both sides of each size of a varint, and of the limits on copying.
-const SIZES: [usize; 10] = [0, 1, 70, 126, 127, 1024, 1025, 16_382, 16_383, 70_000];
+const SIZES: [usize; 10] = [0, 1, 70, 126, 127, 2048, 2049, 16_382, 16_383, 70_000];
 
 struct Values(Random);
 
