@@ -26,10 +26,10 @@ impl Background {
         *self = Self::new();
     }
 
-    /// Messages and file operations are classified when they are dispatched.
+    /// Messages, file operations and timers are classified when they are dispatched.
     pub(crate) fn on_event(&mut self, event: &Event<Message>) {
-        use Event::{File, Mesh, Received, Sent};
-        if !matches!(event, Received { .. } | Sent { .. } | File { .. } | Mesh { .. }) {
+        use Event::{File, Mesh, Received, Sent, WakeUp};
+        if !matches!(event, Received { .. } | Sent { .. } | File { .. } | Mesh { .. } | WakeUp) {
             self.wake();
         }
     }
@@ -41,10 +41,7 @@ impl Background {
                 body: Request::Fetch(_) | Request::PartitionUpdates(_) | Request::Journal(_),
                 ..
             }
-            | Message::Reply {
-                body: Reply::Append(_) | Reply::Fetch(_) | Reply::Progress(_),
-                ..
-            } => {}
+            | Message::Reply { body: Reply::Fetch(_) | Reply::Progress(_), .. } => {}
             _ => self.wake(),
         }
     }
@@ -55,11 +52,16 @@ impl Background {
         }
     }
 
+    /// Whether they have had an input, or one of their timers has expired.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.has_input || self.timer.is_none_or(|at| at <= now)
+    }
+
     /// Whether this turn must visit them. If so, the caller does.
     pub(crate) fn begin_visit(&mut self, now: Instant) -> bool {
-        let is_due = std::mem::take(&mut self.has_input) || self.timer.is_none_or(|at| at <= now);
+        let is_due = self.is_due(now);
         if is_due {
-            self.timer = None;
+            (self.has_input, self.timer) = (false, None);
         }
         is_due
     }
@@ -92,6 +94,7 @@ mod tests {
         assert!(background.begin_visit(at(1)));
         background.set_timer(at(10));
         background.on_message(&request(Request::PartitionUpdates(Vec::new())));
+        background.on_event(&Event::WakeUp);
         assert!(!background.begin_visit(at(9)));
         assert!(background.begin_visit(at(10)));
         assert_eq!(background.timer(), None);

@@ -377,13 +377,21 @@ impl Router {
         let (handlers, node) = self.handlers();
         handlers.on_time(cx, node);
         self.replicas.on_time(cx);
+        self.client.on_time(cx);
+        // Most timers are those of requests, such as the pauses of a stream.
+        if self.background.is_due(cx.now.mono) || self.has_tier_work() {
+            self.background.wake();
+            self.on_background_time(cx);
+        }
+    }
+
+    fn on_background_time(&mut self, cx: &mut Context<'_>) {
         self.shares.on_time(cx.now.mono);
         self.coordinators.on_time(cx, &mut self.replicas.coordinator_logs());
         self.markers.on_time(cx);
         self.verifications.on_time(cx);
         self.persister.on_time(cx);
         self.dead_letters.on_time(cx);
-        self.client.on_time(cx);
         self.acceptor.on_time(cx);
         let events = self.log_dir_manager.on_time(cx);
         self.route_log_dir_events(cx, events);

@@ -205,6 +205,9 @@ impl ReplicaManager {
         while let Some(id) = self.subscriptions.next_woken() {
             self.serve_session(cx, id);
         }
+        if self.produces.len() == 0 {
+            self.expiry.cancel(cx.now.mono);
+        }
         self.assert_readers_woken(cx.now.mono);
     }
 

@@ -40,6 +40,9 @@ impl Router {
                 let (handlers, node) = self.handlers();
                 handlers.on_reply(cx, node, from, id, body);
             }
+            Message::Reply { id, body: body @ Reply::Append(_) } => {
+                self.on_reply(cx, from, id, body)
+            }
             message => self.on_other_message(cx, from, message),
         }
     }
