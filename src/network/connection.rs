@@ -445,11 +445,13 @@ impl Connection {
         self.in_flight.front().is_some_and(|it| it.is_open_ended)
     }
 
-    /// The open-ended request, once the next one has begun to arrive.
+    /// Ends the open-ended request, once the next one has begun to arrive.
     #[inline]
-    pub(crate) fn superseded(&self) -> Option<Token> {
-        let first = self.in_flight.front()?;
-        (first.is_open_ended && self.frames.held_bytes() > 0).then_some(first.request)
+    pub(crate) fn take_superseded(&mut self) -> Option<Token> {
+        let has_next = self.frames.held_bytes() > 0;
+        let ended = self.in_flight.pop_front_if(|it| it.is_open_ended && has_next)?;
+        self.in_flight_bytes -= ended.claim.length;
+        Some(ended.request)
     }
 
     /// Queues a response to the open-ended request, which stays in flight.

@@ -448,12 +448,12 @@ impl<S: Default> Server<S> {
                 None => (self.ready.pop_front()?, false),
             };
             self.touch(token);
-            let Some(connection) = self.connections.get_mut(token) else { continue };
+            let Some(mut connection) = self.connections.get_mut(token) else { continue };
             if is_granted {
                 connection.granted(now);
-            } else if let Some(request) = connection.superseded() {
+            } else if let Some(request) = connection.take_superseded() {
                 self.supersede(now, request);
-                continue;
+                connection = self.connections.get_mut(token).expect("it outlives its requests");
             }
             let limits = (&self.apis, self.settings.request_bytes_max);
             match connection.poll(now, token, limits, &mut self.budget) {

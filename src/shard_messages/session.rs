@@ -14,6 +14,9 @@ use crate::partition::{FetchMode, FetchPartition, Fetched};
 pub struct SessionSlot(pub u64);
 
 /// Creates or updates a subscription, and requests a [`SessionReport`].
+///
+/// Without a request id it gets no reply: the home shard takes the owner to be quiet, and the owner
+/// sends an update if it is not.
 #[derive(Debug)]
 pub struct SessionFetch {
     /// The session id, which is unique on the home shard.

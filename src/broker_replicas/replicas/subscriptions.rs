@@ -61,6 +61,8 @@ struct Subscription {
     is_woken: bool,
     /// Whether the latest request stays open after a response.
     stays_open: bool,
+    /// Whether a fetch has arrived that [`Subscriptions::take_arrival`] has yet to return.
+    has_arrival: bool,
     /// When the latest fetch arrived.
     fetched_at: Instant,
 }
@@ -69,7 +71,7 @@ struct Subscription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// The reply to a request.
-    Requested { by: Requester, is_reread: bool, bytes_min: u32, is_shared: bool, until: Instant },
+    Requested { by: Requester, bytes_min: u32, is_shared: bool, until: Instant },
     /// An update once there is this much data.
     Delayed { needed: Readiness, until: Instant },
     /// An update once any partition is [`Status::Pending`].
@@ -104,7 +106,7 @@ enum Status {
 
 /// Changes.
 impl Subscriptions {
-    /// Applies a request. [`Self::report`] replies to it.
+    /// Applies a request. [`Self::report`] replies to it, unless it is a notification.
     pub(super) fn update(
         &mut self,
         cx: &mut Context<'_>,
@@ -125,7 +127,12 @@ impl Subscriptions {
         let id = SubscriptionId { home: by.shard, session };
         let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
         subscription.fail_request(cx);
-        subscription.state = State::Requested { by, is_reread, bytes_min, is_shared, until };
+        subscription.state = match by.id {
+            Token::NONE => State::Quiet,
+            _ => State::Requested { by, bytes_min, is_shared, until },
+        };
+        // A reread can replace a notification that waits for a log.
+        subscription.has_arrival |= !is_reread;
         subscription.stays_open = stays_open;
         if !subscription.mode.has_same_reader(&mode) {
             subscription.activate_all(partitions);
@@ -298,10 +305,10 @@ impl Subscriptions {
         positions: &mut Vec<FetchPartition>,
     ) -> Option<Follower> {
         let subscription = self.all.get_mut(&id)?;
-        let State::Requested { is_reread: is_reread @ false, .. } = &mut subscription.state else {
+        if !std::mem::take(&mut subscription.has_arrival) {
             return None;
-        };
-        (*is_reread, subscription.fetched_at) = (true, now);
+        }
+        subscription.fetched_at = now;
         let follower = subscription.mode.follower?;
         positions.reserve(subscription.active.len());
         for slot in &subscription.active {
@@ -312,7 +319,7 @@ impl Subscriptions {
         Some(follower)
     }
 
-    /// Replies to a follower's fetch without reading, if it will wait here. The caller has seen
+    /// Handles a follower's fetch without reading, if it will wait here. The caller has seen
     /// that the follower is in sync and at the log end in every active partition.
     ///
     /// New offsets then travel with the next records or at the timeout, both of which read again. A
@@ -324,9 +331,10 @@ impl Subscriptions {
         id: SubscriptionId,
     ) -> bool {
         let Some(subscription) = self.all.get_mut(&id) else { return false };
-        let State::Requested { by, bytes_min: 1.., is_shared: false, .. } = subscription.state
-        else {
-            return false;
+        let by = match subscription.state {
+            State::Requested { by, bytes_min: 1.., is_shared: false, .. } => Some(by),
+            State::Quiet => None,
+            _ => return false,
         };
         let mut is_settling = false;
         for slot in &mut subscription.active {
@@ -345,8 +353,11 @@ impl Subscriptions {
         }
         self.blocked.remove(&id);
         (subscription.state, subscription.is_woken) = (State::Quiet, false);
-        let report = SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
-        cx.reply(by, Reply::Session(Some(report)));
+        if let Some(by) = by {
+            let report =
+                SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
+            cx.reply(by, Reply::Session(Some(report)));
+        }
         true
     }
 
@@ -458,6 +469,7 @@ impl Subscription {
             state: State::Reported,
             is_woken: false,
             stays_open: false,
+            has_arrival: false,
             fetched_at: Instant::ZERO,
         }
     }
@@ -481,7 +493,7 @@ impl Subscription {
     fn fail_request(&mut self, cx: &mut Context<'_>) {
         if let Some(requester) = self.requester() {
             cx.reply(requester, Reply::Session(None));
-            self.state = State::Reported;
+            (self.state, self.has_arrival) = (State::Reported, false);
         }
     }
 

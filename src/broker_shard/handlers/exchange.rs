@@ -280,7 +280,13 @@ impl Exchange<'_> {
     /// Sends a part of the request to a shard. A continuation of type `C` has to wait for it.
     #[inline(always)]
     pub fn send<C: Continuation>(&mut self, to: ShardId, request: C::Request) {
-        self.requests.send(&mut self.cx, self.id, to, request.pack());
+        self.requests.send(&mut self.cx, self.id, to, request.pack(), true);
+    }
+
+    /// Sends a part of the request that gets no reply. The caller limits how many are in flight.
+    #[inline(always)]
+    pub(super) fn notify(&mut self, to: ShardId, request: impl TypedRequest) {
+        self.requests.send(&mut self.cx, self.id, to, request.pack(), false);
     }
 
     /// Charges the memory budget for partitions that the request implies, such as a session's.

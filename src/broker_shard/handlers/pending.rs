@@ -1,7 +1,8 @@
 //! Client requests that wait on their home shard: their parts on other shards and their deadlines.
 //!
 //! A request to another shard carries the token of the client's request as its id, and gets exactly
-//! one final reply. The request's memory stays charged until all of those have come.
+//! one final reply. The request's memory stays charged until all of those have come. A
+//! notification has neither an id nor a reply.
 
 use std::collections::VecDeque;
 
@@ -137,7 +138,14 @@ impl<C> PendingRequests<C> {
 
     /// Sends a part of a request to a shard.
     #[inline(always)]
-    pub(super) fn send(&mut self, cx: &mut Context<'_>, id: Token, to: ShardId, body: Request) {
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: Token,
+        to: ShardId,
+        body: Request,
+        has_reply: bool,
+    ) {
         let state = self.server.state_mut(id).expect("the request is pending");
         state.shards.insert(to);
         state.deadline = state.deadline.max(Some(cx.now.mono + REQUEST_TIMEOUT));
@@ -155,8 +163,10 @@ impl<C> PendingRequests<C> {
         } else if to != cx.setup.quorum {
             self.server.count_route(cx.now.mono, id, cx.setup.shard, to);
         }
-        self.server.hold(id);
-        cx.request(to, id, body);
+        if has_reply {
+            self.server.hold(id);
+        }
+        cx.request(to, if has_reply { id } else { Token::NONE }, body);
         self.next_deadline_check.get_or_insert(cx.now.mono + DEADLINE_CHECK_INTERVAL);
     }
 

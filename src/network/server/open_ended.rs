@@ -47,7 +47,10 @@ impl<S: Default> Server<S> {
     }
 
     pub(super) fn supersede(&mut self, now: Instant, request: Token) {
-        let state = self.respond(now, request, Vec::new());
+        let trace = self.requests.get(request).expect("the request is pending").trace;
+        self.metrics.responded(now, trace);
+        self.metrics.finish(now, trace);
+        let state = self.complete(request);
         self.superseded.push((request, state.expect("a request in flight is pending")));
     }
 }

@@ -34,6 +34,15 @@ impl Fixture {
         offsets: impl IntoIterator<Item = (i32, i64)>,
         edit: impl FnOnce(&mut SessionFetch),
     ) {
+        self.follow_as(1, offsets, edit);
+    }
+
+    fn follow_as(
+        &mut self,
+        id: u64,
+        offsets: impl IntoIterator<Item = (i32, i64)>,
+        edit: impl FnOnce(&mut SessionFetch),
+    ) {
         let params = fetch_params(1);
         let changes = offsets.into_iter().map(|(index, offset)| {
             let (offset, rank) = (Offset(offset), index as u64);
@@ -58,7 +67,7 @@ impl Fixture {
             until: Instant::FAR_FUTURE,
         };
         edit(&mut fetch);
-        self.request(1, Request::Session(fetch));
+        self.request(id, Request::Session(fetch));
     }
 
     /// The last report since the previous call.
@@ -100,6 +109,27 @@ fn a_fetch_visits_only_partitions_with_changes() {
     assert_eq!(test.replicas.subscriptions().size(), (1, 100));
     test.request(0, Request::CloseSession(SESSION));
     assert_eq!(test.replicas.subscriptions().size(), (0, 0));
+}
+
+#[test]
+fn a_notification_commits_records_and_is_answered_only_by_further_ones() {
+    for (is_behind, sent) in [(false, 0), (false, 1), (true, 0)] {
+        let mut test = Fixture::followed(1);
+        for _ in 0..=u8::from(is_behind) {
+            test.produce(0, 0, batch(b"a"));
+            test.report();
+        }
+        test.follow_as(base::Token::NONE.to_bits(), [(0, 1)], |fetch| {
+            let known = fetch.changes[0].1.as_mut().unwrap().known.as_mut().unwrap();
+            known.high_watermark = Offset(sent);
+        });
+        if !is_behind {
+            assert!(test.report().is_none());
+            test.produce(0, 0, batch(b"a"));
+        }
+        let [(_, fetched)] = test.report().unwrap().partitions.try_into().unwrap();
+        assert_eq!((fetched.high_watermark.0, fetched.bytes as usize), (1, batch(b"a").len()));
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod implicit;
 mod session;
 mod window;
 
-pub(crate) use session::{Route, Session};
+pub(crate) use session::{Changes, Route, Session};
 
 use std::any::Any;
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use acl::Caller;
-use base::{Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Token, Uuid};
+use base::{
+    Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Spares, Token, Uuid,
+};
 use broker_codecs::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
 use protocol::ErrorCode;
 use shard_messages::{
@@ -25,7 +27,8 @@ pub(super) fn weight_of(key: &FetchKey) -> usize {
 pub(crate) type Route = Result<(PartitionKey, ShardId), ErrorCode>;
 
 /// What an owner has yet to be sent. `None` removes a partition.
-pub(crate) type Changes = Vec<(SessionSlot, Option<SessionPartition>)>;
+pub(crate) type Changes = Vec<Change>;
+type Change = (SessionSlot, Option<SessionPartition>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {
@@ -91,6 +94,8 @@ struct Owner {
     changes: Changes,
     /// Whether it has nothing to report, and will send an update when it has.
     is_quiet: bool,
+    /// Whether it has sent an update with results, and sends no others before its next request.
+    has_updated: bool,
     /// When it was last told that a request had arrived.
     notified_at: Instant,
 }
@@ -451,8 +456,25 @@ impl Session {
     /// The empty `spare` collects the next ones.
     pub(crate) fn take_changes(&mut self, shard: ShardId, spare: Changes) -> Changes {
         let owner = owner(&mut self.owners, shard);
-        owner.is_quiet = false;
+        (owner.is_quiet, owner.has_updated) = (false, false);
         std::mem::replace(&mut owner.changes, spare)
+    }
+
+    /// An owner that owes no reply has sent an update with results.
+    pub(crate) fn set_updated(&mut self, shard: ShardId) {
+        owner(&mut self.owners, shard).has_updated = true;
+    }
+
+    /// Takes the changes for the only owner, if it need not reply to them, and treats it as quiet.
+    /// That holds once after each update, because no results of earlier positions can be in flight.
+    pub(crate) fn take_notification(
+        &mut self,
+        now: Instant,
+        spares: &mut Spares<Change>,
+    ) -> Option<(ShardId, Changes)> {
+        let [owner @ Owner { has_updated: true, .. }] = &mut self.owners[..] else { return None };
+        (owner.is_quiet, owner.has_updated, owner.notified_at) = (true, false, now);
+        Some((owner.shard, std::mem::replace(&mut owner.changes, spares.take())))
     }
 
     /// Returns false if the shard has no subscription.
@@ -523,8 +545,36 @@ fn owner(owners: &mut Vec<Owner>, shard: ShardId) -> &mut Owner {
 
 fn find_or_add_owner(owners: &mut Vec<Owner>, shard: ShardId) -> usize {
     owners.binary_search_by_key(&shard, |owner| owner.shard).unwrap_or_else(|index| {
-        let new = Owner { shard, changes: Vec::new(), is_quiet: false, notified_at: Instant::ZERO };
+        let new = Owner {
+            shard,
+            changes: Vec::new(),
+            is_quiet: false,
+            has_updated: false,
+            notified_at: Instant::ZERO,
+        };
         owners.insert(index, new);
         index
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_only_owner_gets_one_notification_after_its_update() {
+        let (mut session, shard) = (Session::default(), ShardId(1));
+        let notify = |it: &mut Session| {
+            it.take_notification(Instant::ZERO, &mut Spares::default()).is_some()
+        };
+        session.set_updated(shard);
+        assert_eq!([notify(&mut session), notify(&mut session)], [true, false]);
+        assert_eq!(session.busy_owners().count(), 0);
+
+        for requested in [shard, ShardId(2)] {
+            session.set_updated(shard);
+            session.take_changes(requested, Vec::new());
+            assert!(!notify(&mut session), "after a request to shard {requested}");
+        }
+    }
 }

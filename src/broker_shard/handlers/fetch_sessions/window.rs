@@ -12,12 +12,12 @@ use telemetry::FollowerConnection;
 const DISTANCE_MIN_US: Tunable = Tunable::new("round trip of a stream", 1, 300);
 const RESPONSES_MAX: Tunable = Tunable::new("responses of a stream", 2, 64);
 /// Small responses are spread over the round trip, at most this many, and at least the pause apart.
-const RESPONSES_PER_ROUND_TRIP: u32 = 32;
+const RESPONSES_PER_ROUND_TRIP: u64 = 32;
 const PAUSE_MIN_US: Tunable = Tunable::new("pause of a stream", 1, 150);
 /// The shortest round trip is that of the current and the previous period.
 const PERIOD: Duration = Duration::from_secs(30);
 /// A sample has this fraction of the weight in the smoothed round trip.
-const SMOOTHING: u32 = 8;
+const SMOOTHING: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Window {
@@ -32,10 +32,11 @@ pub(crate) struct Window {
     pause: Duration,
 }
 
+/// In nanoseconds, because every acknowledgement updates them and a `Duration` divides slowly.
 #[derive(Clone, Copy, Debug)]
 struct RoundTrips {
-    smoothed: Duration,
-    shortest: [Duration; 2],
+    smoothed: u64,
+    shortest: [u64; 2],
     period_end: Instant,
 }
 
@@ -58,11 +59,11 @@ impl Window {
             "confirmed bytes are in flight"
         );
         if let Some(sent_at) = sent_at {
-            self.measure(now, now.since(sent_at), tuning);
+            self.measure(now, now.as_nanos().saturating_sub(sent_at.as_nanos()), tuning);
         }
     }
 
-    fn measure(&mut self, now: Instant, sample: Duration, tuning: Tuning) {
+    fn measure(&mut self, now: Instant, sample: u64, tuning: Tuning) {
         let first = RoundTrips { smoothed: sample, shortest: [sample; 2], period_end: now };
         let it = self.round_trips.get_or_insert(first);
         if now >= it.period_end {
@@ -70,16 +71,17 @@ impl Window {
         }
         it.shortest[0] = it.shortest[0].min(sample);
         it.smoothed = (it.smoothed * (SMOOTHING - 1) + sample) / SMOOTHING;
-        let micros = |size: Tunable| Duration::from_micros(size.get(tuning).into());
+        let nanos = |micros: Tunable| u64::from(micros.get(tuning)) * 1_000;
         let distance = it.shortest[0].min(it.shortest[1]);
-        if self.received.is_none() || distance < micros(DISTANCE_MIN_US) {
+        if self.received.is_none() || distance < nanos(DISTANCE_MIN_US) {
             self.responses_max = 1;
             return;
         }
         // The time beyond the distance is spent in queues, which further responses would lengthen.
         // One long stall must not slow the stream down afterwards.
         let queued = it.smoothed.min(sample).saturating_sub(distance);
-        self.pause = (distance / RESPONSES_PER_ROUND_TRIP).max(micros(PAUSE_MIN_US)) + queued / 2;
+        let spacing = (distance / RESPONSES_PER_ROUND_TRIP).max(nanos(PAUSE_MIN_US));
+        self.pause = Duration::from_nanos(spacing + queued / 2);
         self.responses_max = RESPONSES_MAX.count(tuning);
     }
 
@@ -107,7 +109,7 @@ impl Window {
 
     /// Whether a response has been unconfirmed for `wait`, and for two round trips.
     pub(crate) fn is_ignored(&self, now: Instant, wait: Duration) -> bool {
-        let round_trip = self.round_trips.map_or(Duration::ZERO, |it| it.smoothed);
+        let round_trip = self.round_trip().unwrap_or_default();
         self.in_flight.front().is_some_and(|(at, _)| now.since(*at) >= wait.max(2 * round_trip))
     }
 
@@ -121,10 +123,14 @@ impl Window {
         self.in_flight.back().map_or(Instant::ZERO, |(at, _)| *at + self.pause)
     }
 
+    fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.map(|it| Duration::from_nanos(it.smoothed))
+    }
+
     pub(super) fn report(&self, node: NodeId) -> FollowerConnection {
         FollowerConnection {
             node,
-            round_trip: self.round_trips.map(|it| it.smoothed),
+            round_trip: self.round_trip(),
             bytes_in_flight: self.bytes.into(),
             is_streaming: self.sends_ahead(),
         }

@@ -9,7 +9,7 @@ use shard_messages::{FetchMode, Fetched, Readiness, SessionFetch, SessionSlot};
 use super::response::{self, apply_max_bytes};
 use super::{implicit, locate, locate_as};
 use crate::handlers::exchange::{Caches, Continuation, Exchange};
-use crate::handlers::fetch_sessions::{Session, SessionError};
+use crate::handlers::fetch_sessions::{Changes, Session, SessionError};
 use crate::handlers::pending_fetch::OwnerState::{Awaited, Outdated, Updated};
 use crate::handlers::pending_fetch::{Delivery, IncrementalFetch, Wait};
 
@@ -26,7 +26,6 @@ pub(super) fn start(
     wait: Wait,
 ) {
     let received = delivery.stream().map(|it| it.received);
-    let interval = notification_interval(exchange, &mode, wait);
     let authority =
         exchange.has_authorizer().then(|| (exchange.caller(), exchange.access().version()));
     let (request, mut fetch) = (exchange.id(), exchange.caches.spare_fetches.states.take());
@@ -48,11 +47,17 @@ pub(super) fn start(
         session.expire_routes();
     }
     fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
-    fetch.owners.set(session.owners_due(cx.now.mono, interval), Awaited);
     (fetch.session, fetch.delivery, fetch.mode, fetch.wait) = (id, delivery, mode, wait);
     if received.is_some() {
         exchange.set_open_ended();
     }
+    if fetch.try_notify(exchange) {
+        exchange.ensure_timer(wait.until);
+        return exchange.wait(fetch);
+    }
+    let (now, interval) =
+        (exchange.cx.now.mono, notification_interval(exchange, &fetch.mode, wait));
+    fetch.owners.set(current(exchange, id).owners_due(now, interval), Awaited);
     fetch.send(exchange, false);
 }
 
@@ -100,9 +105,14 @@ impl Continuation for IncrementalFetch {
                     stream.has_changes = true;
                     return self.complete_or_wait(exchange);
                 }
-                (update, ..) => {
+                (SessionReply::Update(report), ..) => {
                     self.owners.set([from], Updated);
-                    if let SessionReply::Update(it) = update { it.partitions } else { Vec::new() }
+                    session.set_updated(from);
+                    report.partitions
+                }
+                _ => {
+                    self.owners.set([from], Updated);
+                    Vec::new()
                 }
             },
         };
@@ -168,22 +178,45 @@ impl IncrementalFetch {
         (session.request() == request).then_some(session).ok_or(SessionError::InvalidEpoch)
     }
 
+    /// Passes a follower's acknowledgement to the session's only owner, if that need not reply. The
+    /// reply would usually say only that there are no further records.
+    fn try_notify(&self, exchange: &mut Exchange<'_>) -> bool {
+        if self.mode.follower.is_none() || self.wait.bytes_min != 1 || !self.rejected.is_empty() {
+            return false;
+        }
+        let Exchange { cx, caches, .. } = exchange;
+        let session = caches.sessions.get(self.session).expect("the session was just opened");
+        let taken = session.take_notification(cx.now.mono, &mut cx.mail.spares.session_changes);
+        let Some((owner, changes)) = taken else { return false };
+        cx.mail.charge_work(cx.setup.shard, changes.len());
+        exchange.notify(owner, self.request_for(changes));
+        true
+    }
+
+    /// The first request to a session's only owner.
+    #[inline(always)]
+    fn request_for(&self, changes: Changes) -> SessionFetch {
+        SessionFetch {
+            session: self.session,
+            changes,
+            mode: self.mode.clone(),
+            is_reread: false,
+            bytes_min: self.wait.bytes_min,
+            is_shared: false,
+            stays_open: self.delivery.stays_open(),
+            until: self.wait.until,
+        }
+    }
+
     /// Sends a request to each awaited owner.
     #[inline(never)]
     pub(super) fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
         for owner in self.owners.awaited() {
             let spare = exchange.cx.mail.spares.session_changes.take();
             let session = current(exchange, self.session);
-            let fetch = SessionFetch {
-                session: self.session,
-                changes: session.take_changes(owner, spare),
-                mode: self.mode.clone(),
-                is_reread,
-                bytes_min: self.wait.bytes_min,
-                is_shared: session.owners().len() > 1 || !self.rejected.is_empty(),
-                stays_open: self.delivery.stays_open(),
-                until: self.wait.until,
-            };
+            let changes = session.take_changes(owner, spare);
+            let is_shared = session.owners().len() > 1 || !self.rejected.is_empty();
+            let fetch = SessionFetch { is_reread, is_shared, ..self.request_for(changes) };
             exchange.cx.mail.charge_work(exchange.cx.setup.shard, fetch.changes.len());
             exchange.send::<Self>(owner, fetch);
         }
