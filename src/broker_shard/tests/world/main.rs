@@ -227,13 +227,14 @@ fn a_delayed_fetch_gets_one_update_at_min_bytes() {
     let (mut world, value) = two_owners(4);
     let min_bytes = i32::try_from(3 * batch(&[&value]).len()).expect("small");
     // One partition is on the connection's shard, and the other is remote.
+    let socket = world.connect();
     for partition in [0, 1] {
         let request = client::fetch("orders", partition, 0, 60_000);
-        let waiting = world.send::<FetchRequest>(12, &FetchRequest { min_bytes, ..request });
+        let waiting = world.send_on(socket, 12, &FetchRequest { min_bytes, ..request });
         for _ in 0..3 {
             append(&mut world, "orders", partition, &[&value]);
         }
-        let response = world.finish::<FetchRequest>(12, waiting);
+        let response = world.receive::<FetchRequest>(12, &waiting);
         assert_eq!(client::values(&response.responses[0].partitions[0]).len(), 3);
     }
     assert_eq!(
