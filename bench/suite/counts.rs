@@ -59,6 +59,21 @@ const SHARDED: Setup = Setup {
     counted_nodes: 1,
     ..WIDE
 };
+const SPREAD: Setup = Setup {
+    name: "corelane-counted-spread",
+    settings: &[
+        SETTINGS[0],
+        ("corelane.shards", "8"),
+        ("corelane.shard.balancing.enable", "false"),
+        SETTINGS[3],
+        SETTINGS[4],
+        NO_CHECKPOINTS,
+        NO_HEALTH_CHECKS,
+        LONG_POLL,
+    ],
+    counted_nodes: 1,
+    ..WIDE
+};
 const SETTINGS: &[(&str, &str)] = &[
     ("corelane.io.backend", "epoll"),
     ("corelane.cores", "1"),
@@ -172,6 +187,7 @@ pub(super) fn role_cells(request: Request, counts: &Counts) -> Vec<String> {
 fn setup(request: Request) -> Setup {
     match request {
         Request::ShardedFetch | Request::ShardedProduce => SHARDED,
+        Request::SpreadProduce => SPREAD,
         _ if request.is_wide() => WIDE,
         _ => COUNTED,
     }
@@ -226,7 +242,6 @@ fn count_round(
     requests: u64,
     keep: Option<&Path>,
 ) -> Result<Counts, String> {
-    let partitions = if request.is_wide() { wide::PARTITIONS } else { 1 };
     let mut send =
         |count: u64| (0..count).try_for_each(|_| send().and_then(|()| await_idle(nodes)));
     if request == Request::WideProduce {
@@ -253,7 +268,7 @@ fn count_round(
         {
             counts.insert(
                 format!("{role} {name}"),
-                total as f64 / requests as f64 / f64::from(partitions),
+                total as f64 / requests as f64 / f64::from(request.partitions()),
             );
         }
         if let Some(directory) = keep {

@@ -1,7 +1,7 @@
 //! The counted requests. Each goes to node 1, in the version that Kafka's Java client sends.
 
 use std::fmt;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base::{Offset, ProducerEpoch, ProducerId};
 use clap::ValueEnum;
@@ -21,6 +21,8 @@ const PRODUCE_VERSION: i16 = 13;
 const RECORD_BYTES: usize = 100;
 /// The length of the fetched log: about half of an index interval.
 const FETCHED_LOG_RECORDS: i64 = 12;
+/// After this much traffic, the followers' connections have moved to their partitions' shards.
+const SETTLING_TIME: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Request {
@@ -44,6 +46,8 @@ pub(crate) enum Request {
     ShardedFetch,
     /// As `wide-produce`, on that node.
     ShardedProduce,
+    /// As `produce`, with one partition on each of the brokers' eight shards.
+    SpreadProduce,
 }
 
 /// Sends one request and checks its response.
@@ -63,10 +67,20 @@ impl Request {
         !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
     }
 
+    /// How many partitions it lists.
+    pub(super) fn partitions(self) -> i32 {
+        match self {
+            Self::SpreadProduce => 8,
+            _ if self.is_wide() => wide::PARTITIONS,
+            _ => 1,
+        }
+    }
+
     /// How many narrow requests it replaces, so that all take a similar time.
     pub(super) fn weight(self) -> u64 {
         match self {
             Self::WideProduce | Self::ShardedProduce => 15,
+            Self::SpreadProduce => 5,
             _ if self.is_wide() => 2,
             _ => 1,
         }
@@ -75,11 +89,20 @@ impl Request {
     /// Creates what the request needs.
     pub(super) fn prepare(self, testbed: &mut Testbed) -> Result<Sender, String> {
         let topic = match self.is_wide() {
-            true => ensure_topic(testbed, "wide", wide::PARTITIONS, &[])?,
+            true => ensure_topic(testbed, "wide", self.partitions(), &[])?,
             false => ensure_topic(testbed, &self.to_string(), 1, &[])?,
         };
         match self {
             Self::Produce | Self::WideProduce | Self::ShardedProduce => producer(testbed, topic),
+            Self::SpreadProduce => {
+                let mut produce = producer(testbed, topic)?;
+                produce()?;
+                let start = Instant::now();
+                while start.elapsed() < SETTLING_TIME {
+                    produce()?;
+                }
+                Ok(produce)
+            }
             Self::Fetch => consumer(testbed, &topic),
             Self::Commit => member(testbed, topic, Activity::Commit),
             Self::Heartbeat => member(testbed, topic, Activity::Heartbeat),
