@@ -33,7 +33,7 @@ pub use file::{
     LockTable, OpenCount, OpenFile, REQUEST_BYTES, Residency, deferring_closes, page_start,
 };
 pub use operation::{Completion, Operation, OperationId};
-pub use pool::{Job, JobQueue, ThreadPool, pause};
+pub use pool::{Job, JobQueue, Slot, ThreadPool, pause};
 pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason, ignore_hangups};

@@ -23,6 +23,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const SPAWN_BACKOFF: Duration = Duration::from_millis(100);
 /// The least time between two reports of such a failure.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// How many further threads one wakes when it takes a job.
+const RELAYED_WAKES_MAX: usize = 2;
 const UNPOISONED: &str = "no job runs under the lock";
 
 /// A blocking call.
@@ -67,6 +69,9 @@ struct State {
     threads: usize,
     /// Includes the threads that are starting.
     idle_threads: usize,
+    /// The idle threads that must still be woken. A submitter wakes only one, and those that take
+    /// a job wake the others.
+    owed_wakes: usize,
     /// Set while the last attempt to start a thread has failed.
     spawn_at: Option<Instant>,
     report_at: Option<Instant>,
@@ -85,11 +90,13 @@ struct Queue {
     sequences: BTreeMap<usize, VecDeque<Job>>,
 }
 
-/// The origin of a running job.
-#[derive(Clone, Copy)]
-struct Slot {
-    queue: usize,
-    sequence: Option<usize>,
+/// Where a job waits in its pool.
+#[derive(Clone, Copy, Debug)]
+pub struct Slot {
+    /// The index of the queue. Its jobs start in order.
+    pub queue: usize,
+    /// The jobs of one sequence run one at a time, in order. Sequences take turns.
+    pub sequence: Option<usize>,
 }
 
 /// Sleeps for `time`. A thread of a pool instead runs a job for which no thread could be started,
@@ -129,6 +136,14 @@ impl ThreadPool {
         JobQueue { pool: Arc::clone(&self.0), index }
     }
 
+    /// However many jobs there are, the caller takes the lock once, wakes at most one thread and
+    /// starts at most one.
+    pub fn submit_all(&self, jobs: impl IntoIterator<Item = (Slot, Job)>) {
+        self.0.change(|queues| {
+            jobs.into_iter().for_each(|(slot, job)| queues[slot.queue].push(slot.sequence, job));
+        });
+    }
+
     /// Makes the threads exit once the queued jobs have run, and waits up to `timeout` for that.
     /// Threads that are still blocked then are detached. That is safe: jobs own their resources.
     pub fn close<'a>(pools: impl IntoIterator<Item = &'a Self>, timeout: Duration) {
@@ -160,20 +175,6 @@ impl JobQueue {
         self.add(|queue| queue.ready.push_front((None, job)));
     }
 
-    /// The jobs of one `sequence` run one at a time, in order. Sequences take turns.
-    pub fn submit_in_sequence(&self, sequence: usize, jobs: impl IntoIterator<Item = Job>) {
-        let mut jobs = jobs.into_iter();
-        self.add(|queue| match queue.sequences.entry(sequence) {
-            Entry::Occupied(mut later) => later.get_mut().extend(jobs),
-            Entry::Vacant(later) => {
-                if let Some(first) = jobs.next() {
-                    queue.ready.push_back((Some(sequence), first));
-                    later.insert(jobs.collect());
-                }
-            }
-        });
-    }
-
     /// Lowers the limit of running jobs until the next call. Those that run already continue.
     pub fn throttle(&self, running_max: Option<NonZeroUsize>) {
         self.add(|queue| queue.throttle = running_max);
@@ -186,19 +187,28 @@ impl JobQueue {
     }
 
     fn add(&self, add: impl FnOnce(&mut Queue)) {
-        let mut state = self.pool.lock();
-        let queue = &mut state.queues[self.index];
-        let before = queue.runnable();
-        add(queue);
-        let wakes = queue.runnable().saturating_sub(before).min(state.idle_threads);
-        self.pool.unlock_and_grow(state);
-        for _ in 0..wakes {
-            self.pool.has_work.notify_one();
-        }
+        self.pool.change(|queues| add(&mut queues[self.index]));
     }
 }
 
 impl Pool {
+    /// Changes the queues, and finds threads for the jobs that this makes runnable.
+    fn change(self: &Arc<Self>, change: impl FnOnce(&mut [Queue])) {
+        let mut state = self.lock();
+        let before = state.runnable();
+        change(&mut state.queues);
+        state.owed_wakes += state.runnable().saturating_sub(before);
+        self.unlock_and_wake(state, 1);
+    }
+
+    fn unlock_and_wake(self: &Arc<Self>, mut state: MutexGuard<'_, State>, wakes_max: usize) {
+        let owed = state.owed_wakes.min(state.runnable()).min(state.idle_threads);
+        let wakes = owed.min(wakes_max);
+        state.owed_wakes = owed - wakes;
+        self.unlock_and_grow(state);
+        (0..wakes).for_each(|_| self.has_work.notify_one());
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect(UNPOISONED)
     }
@@ -259,8 +269,8 @@ impl Pool {
             match state.take() {
                 Some((slot, job)) => {
                     state.idle_threads -= 1;
-                    // This makes up for a thread that could not be started earlier.
-                    self.unlock_and_grow(state);
+                    // This also starts the next thread, if the idle ones are too few.
+                    self.unlock_and_wake(state, RELAYED_WAKES_MAX);
                     job();
                     state = self.lock();
                     state.finish(slot);
@@ -326,6 +336,15 @@ impl State {
 }
 
 impl Queue {
+    fn push(&mut self, sequence: Option<usize>, job: Job) {
+        match sequence.map(|id| self.sequences.entry(id)) {
+            Some(Entry::Occupied(mut later)) => return later.get_mut().push_back(job),
+            Some(Entry::Vacant(later)) => _ = later.insert(VecDeque::new()),
+            None => {}
+        }
+        self.ready.push_back((sequence, job));
+    }
+
     fn runnable(&self) -> usize {
         let limit = self.throttle.map_or(self.running_max, |it| it.get().min(self.running_max));
         self.ready.len().min(limit.saturating_sub(self.running))
@@ -382,6 +401,21 @@ mod tests {
         assert_eq!(pool.0.lock().threads, 17);
     }
 
+    /// The first round starts the threads, and the later ones find them asleep.
+    #[test]
+    fn all_jobs_of_one_submission_run_at_the_same_time() {
+        let (pool, (log, started)) = (pool(&[8, 8]), channel());
+        for _ in 0..20 {
+            let (jobs, releases): (Vec<_>, Vec<_>) = (0..16).map(|id| stalling(id, &log)).unzip();
+            pool.submit_all((0..).map(|id| Slot { queue: id % 2, sequence: None }).zip(jobs));
+            assert!((0..16).all(|_| started.recv_timeout(TIMEOUT / 2).is_ok()));
+            drop(releases);
+            while pool.0.lock().idle_threads < 16 {
+                std::thread::yield_now();
+            }
+        }
+    }
+
     #[test]
     fn an_urgent_job_overtakes_the_waiting_ones() {
         let (pool, (log, started)) = (pool(&[1]), channel());
@@ -409,12 +443,13 @@ mod tests {
     #[test]
     fn a_sequence_runs_in_order_and_delays_no_other() {
         let (pool, (log, started)) = (pool(&[4]), channel());
-        let (queue, next) = (pool.queue(0), || started.recv_timeout(TIMEOUT).unwrap());
+        let next = || started.recv_timeout(TIMEOUT).unwrap();
+        let [slot, other] = [7, 8].map(|id| Slot { queue: 0, sequence: Some(id) });
         let (first, release) = stalling(0, &log);
-        queue.submit_in_sequence(7, [first, stalling(1, &log).0]);
-        queue.submit_in_sequence(7, (2..50).map(|id| stalling(id, &log).0));
+        pool.submit_all([(slot, first), (slot, stalling(1, &log).0)]);
+        pool.submit_all((2..50).map(|id| (slot, stalling(id, &log).0)));
         assert_eq!(next(), 0);
-        queue.submit_in_sequence(8, [stalling(1000, &log).0]);
+        pool.submit_all([(other, stalling(1000, &log).0)]);
         assert_eq!(next(), 1000);
         drop(release);
         assert!((1..50).all(|id| next() == id));

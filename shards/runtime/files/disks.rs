@@ -91,8 +91,9 @@ impl Disks {
         self.disk(disk).pool.queue(kind as usize)
     }
 
-    pub(super) fn urgent_queue(&self, kind: QueueKind) -> JobQueue {
-        self.urgent.queue(kind as usize)
+    /// The index of each queue in it is its [`QueueKind`].
+    pub(super) fn pool(&self, disk: Option<usize>, is_urgent: bool) -> &ThreadPool {
+        if is_urgent { &self.urgent } else { &self.disk(disk).pool }
     }
 
     pub(super) fn reclaimer(&self, disk: Option<usize>) -> Arc<Reclaimer> {

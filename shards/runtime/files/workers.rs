@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use base::Instant;
-use uring::JobQueue;
+use uring::{JobQueue, Slot};
 
 use super::disks::Disks;
 use super::jobs::{Job, JobResult};
@@ -25,8 +25,9 @@ pub(super) struct Workers {
     urgent: Option<MachineId>,
     results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
-    /// The turn's jobs for [`QueueKind::Paths`] and from [`Self::submit_batched`]. Threads
-    /// would otherwise wake up, preempt the core and sleep again for each short job.
+    /// The turn's jobs. The core locks each pool and wakes a thread once for all of them.
+    pending: Vec<(DiskQueue, uring::Job)>,
+    /// Those from [`Self::submit_batched`], which also share a thread.
     batched: Vec<(DiskQueue, uring::Job)>,
     /// The queue of each job from [`Self::submit_first`] that waits for room.
     waiting_first: Vec<DiskQueue>,
@@ -56,20 +57,21 @@ impl Workers {
             urgent,
             results,
             jobs_in_flight: 0,
+            pending: Vec::new(),
             batched: Vec::new(),
             waiting_first: Vec::new(),
             inbox: Arc::new(Inbox { sender, is_notified: AtomicBool::new(false), shared, thread }),
         }
     }
 
-    /// Starts the job as soon as its queue has room.
+    /// Starts the job at the end of the first turn in which its queue has room.
     pub(super) fn submit(&mut self, queue: DiskQueue, job: Job, now: Instant) {
         if let Some(job) = self.queues.admit(queue, job, now) {
             self.start(queue, job);
         }
     }
 
-    /// Like [`Self::submit`], but ahead of the waiting jobs of all shards.
+    /// Like [`Self::submit`], but at once, and ahead of the waiting jobs of all shards.
     pub(super) fn submit_first(&mut self, queue: DiskQueue, job: Job, now: Instant) {
         match self.queues.admit_first(queue, job, now) {
             Some(job) => self.start_first(queue, job),
@@ -117,25 +119,32 @@ impl Workers {
         Some((queue, result))
     }
 
-    /// Passes the turn's batched jobs to the disk threads.
+    /// Passes the turn's jobs to the disk threads.
     #[inline]
     pub(super) fn end_of_turn(&mut self) {
-        while let Some(&(queue, _)) = self.batched.first() {
-            self.start_batch(queue);
+        if !self.pending.is_empty() || !self.batched.is_empty() {
+            self.submit_pending();
         }
     }
 
-    /// The calls that take a path run in order, for each machine and disk.
     #[inline(never)]
-    fn start_batch(&mut self, queue: DiskQueue) {
-        let threads = self.threads_of(queue);
-        let jobs = self.batched.extract_if(.., |(own, _)| *own == queue).map(|(_, job)| job);
-        if queue.kind == QueueKind::Paths {
-            let sequence = (self.inbox.thread << MachineId::BITS) | usize::from(queue.owner);
-            return threads.submit_in_sequence(sequence, jobs);
+    fn submit_pending(&mut self) {
+        let Self { pending, batched, disks, urgent, inbox, .. } = self;
+        while let Some(&(queue, _)) = batched.first() {
+            let jobs = batched.extract_if(.., |(own, _)| *own == queue).map(|(_, job)| job);
+            let batch = Vec::from_iter(jobs.take(BATCH_JOBS_MAX));
+            pending.push((queue, Box::new(move || batch.into_iter().for_each(|job| job()))));
         }
-        let batch = Vec::from_iter(jobs.take(BATCH_JOBS_MAX));
-        threads.submit(Box::new(move || batch.into_iter().for_each(|job| job())));
+        let pool_of = |queue: &DiskQueue| disks.pool(queue.disk, *urgent == Some(queue.owner));
+        // The calls that take a path run in order, for each machine and disk.
+        let slot_of = |DiskQueue { owner, kind, .. }| {
+            let sequence = (inbox.thread << MachineId::BITS) | usize::from(owner);
+            Slot { queue: kind as usize, sequence: (kind == QueueKind::Paths).then_some(sequence) }
+        };
+        while let Some(pool) = pending.first().map(|(queue, _)| pool_of(queue)) {
+            let jobs = pending.extract_if(.., |(queue, _)| std::ptr::eq(pool_of(queue), pool));
+            pool.submit_all(jobs.map(|(queue, job)| (slot_of(queue), job)));
+        }
     }
 
     /// The queue that closes the files opened in `queue`.
@@ -150,19 +159,12 @@ impl Workers {
     }
 
     fn threads_of(&self, queue: DiskQueue) -> JobQueue {
-        if self.urgent == Some(queue.owner) {
-            self.disks.urgent_queue(queue.kind)
-        } else {
-            self.disks.queue(queue.disk, queue.kind)
-        }
+        self.disks.pool(queue.disk, self.urgent == Some(queue.owner)).queue(queue.kind as usize)
     }
 
     fn start(&mut self, queue: DiskQueue, job: Job) {
         let job = self.prepare(queue, job);
-        match queue.kind {
-            QueueKind::Paths => self.batched.push((queue, job)),
-            _ => self.threads_of(queue).submit(job),
-        }
+        self.pending.push((queue, job));
     }
 
     /// Makes the job return its result to this core.

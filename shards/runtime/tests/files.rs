@@ -515,14 +515,17 @@ fn appends_beside_a_sync_move_to_disk_threads_and_keep_their_order() {
     let (disk, dir) = (Disk::start(), disk_dir());
     let (file, mut expected) = (FileRef::new(dir.path().join("a.log")), Vec::new());
     let has_moved = (0..200).any(|_| {
-        let mut effects = Vec::new();
-        for number in 0..50 {
-            effects.push(write(&file, expected.len() as u64, &[number; 1_000]));
-            effects.push(FileEffect::Sync { token: TOKEN, file: file.clone() });
-            expected.extend([number; 1_000]);
+        // A turn's syncs start after its writes, so only the second batch can meet them.
+        for outcomes in [1, 199] {
+            let mut effects = Vec::new();
+            for number in 0..50 {
+                effects.push(write(&file, expected.len() as u64, &[number; 1_000]));
+                effects.push(FileEffect::Sync { token: TOKEN, file: file.clone() });
+                expected.extend([number; 1_000]);
+            }
+            disk.batch(effects);
+            (0..outcomes).for_each(|_| next(&disk.outcomes).1.done().expect("succeeds"));
         }
-        disk.batch(effects);
-        (0..100).for_each(|_| next(&disk.outcomes).1.done().expect("succeeds"));
         disk.node.counters()[0].1.contended_writes > 0
     });
     assert!(has_moved);
