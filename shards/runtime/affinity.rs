@@ -72,9 +72,10 @@ pub(crate) struct Affinity {
 }
 
 impl Affinity {
-    pub(crate) fn pin(own: usize, node: Vec<usize>) -> std::io::Result<Self> {
+    pub(crate) fn pin(own: usize, node: Vec<usize>, polls: bool) -> std::io::Result<Self> {
         allow(&[own])?;
-        let statistics = node.iter().any(|cpu| *cpu != own).then(open_statistics).flatten();
+        let measures = polls || node.iter().any(|cpu| *cpu != own);
+        let statistics = measures.then(open_statistics).flatten();
         Ok(Self { own: Some(own), node, statistics, contention: Contention::default() })
     }
 
@@ -86,16 +87,16 @@ impl Affinity {
 
     /// Called in every turn. Returns a result if a sample was due.
     #[inline]
-    pub(crate) fn adjust(&mut self, now: Instant) -> Option<CpuPressure> {
+    pub(crate) fn adjust(&mut self, now: Instant, has_polled: bool) -> Option<CpuPressure> {
         (now >= self.contention.sampled_at + SAMPLE_INTERVAL).then(|| {
-            self.sample(now);
+            self.sample(now, has_polled);
             self.contention.pressure
         })
     }
 
-    fn sample(&mut self, now: Instant) {
+    fn sample(&mut self, now: Instant, has_polled: bool) {
         let waited = self.statistics.as_ref().and_then(run_queue_time).unwrap_or_default();
-        if let Some(is_pinned) = self.contention.sample(now, waited)
+        if let Some(is_pinned) = self.contention.sample(now, waited, has_polled)
             && let Some(own) = self.own
         {
             let result = allow(if is_pinned { std::slice::from_ref(&own) } else { &self.node });
@@ -136,14 +137,17 @@ struct Contention {
 
 impl Contention {
     /// Takes the total run queue time. Returns whether to pin the thread, if that changes.
-    fn sample(&mut self, now: Instant, waited: Duration) -> Option<bool> {
+    ///
+    /// A thread that has polled also waits while it has no work. That is a reason to stop polling,
+    /// but says nothing about its load.
+    fn sample(&mut self, now: Instant, waited: Duration, has_polled: bool) -> Option<bool> {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let waited = waited.saturating_sub(std::mem::replace(&mut self.waited, waited));
         self.pressure = CpuPressure {
             is_contended: waited >= elapsed / CONTENDED_DIVISOR,
-            is_saturated: waited >= elapsed / SATURATED_DIVISOR,
+            is_saturated: !has_polled && waited >= elapsed / SATURATED_DIVISOR,
         };
-        if self.pressure.is_contended {
+        if self.pressure.is_contended && !has_polled {
             self.unpinned_until.replace(now + REPIN_AFTER).is_none().then_some(false)
         } else {
             self.unpinned_until.take_if(|until| *until <= now).map(|_| true)
@@ -170,7 +174,7 @@ mod tests {
         let is_saturated = |waited_ms| {
             now = now + Duration::from_millis(300);
             waited += Duration::from_millis(waited_ms);
-            contention.sample(now, waited);
+            contention.sample(now, waited, false);
             contention.pressure.is_saturated
         };
         assert_eq!([99, 100, 99].map(is_saturated), [false, true, false]);
@@ -189,10 +193,17 @@ mod tests {
         ] {
             let now = Instant::ZERO + Duration::from_secs(second);
             assert_eq!(
-                contention.sample(now, Duration::from_millis(waited_ms)),
+                contention.sample(now, Duration::from_millis(waited_ms), false),
                 change,
                 "{second}"
             );
         }
+    }
+
+    #[test]
+    fn waiting_to_poll_neither_saturates_nor_unpins() {
+        let (mut contention, second) = (Contention::default(), Duration::from_secs(1));
+        assert_eq!(contention.sample(Instant::ZERO + second, second, true), None);
+        assert!(contention.pressure.is_contended && !contention.pressure.is_saturated);
     }
 }

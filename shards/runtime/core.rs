@@ -17,6 +17,7 @@ use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::load::LoadMeter;
 use crate::monitor::Monitor;
 use crate::network::Network;
+use crate::polling::{Polling, YIELD_INTERVAL};
 use crate::remote::Remote;
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
@@ -74,6 +75,7 @@ pub(crate) struct Core<M> {
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
+    polling: Polling,
     asleep_since: Option<Instant>,
     shared: Arc<Shared>,
     counters: Arc<Counters>,
@@ -118,6 +120,7 @@ impl<M: Send + 'static> Core<M> {
             .collect();
         let events = (0..machines.len()).map(|id| (id as MachineId, Event::Started)).collect();
         let spinner = Spinner::new(ring.polls_cheaply());
+        let polling = Polling::new(shards.iter().any(|shard| settings.polls(*shard)));
         let urgent = shards.iter().position(|shard| Some(*shard) == settings.urgent_shard);
         let urgent = urgent.map(|index| index as MachineId);
         let node = (Arc::clone(&shared), Arc::clone(&disks));
@@ -135,6 +138,7 @@ impl<M: Send + 'static> Core<M> {
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner,
+            polling,
             asleep_since: None,
             shared,
             counters,
@@ -157,7 +161,14 @@ impl<M: Send + 'static> Core<M> {
         self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
         while !self.shared.is_terminated() {
             self.run_turns(&mut affinity)?;
-            let wait = self.spin_or_prepare_sleep()?;
+            let wait = match self.become_idle()? {
+                None => Wait::No,
+                Some(since) if self.polling.is_active() => {
+                    self.poll(since).await?;
+                    Wait::No
+                }
+                Some(since) => self.spin_or_prepare_sleep(since)?,
+            };
             self.ring.wait(wait).await?;
             if wait != Wait::No {
                 self.shared.awake(self.links.thread());
@@ -191,7 +202,9 @@ impl<M: Send + 'static> Core<M> {
             self.finish_turn(now.mono, now, false);
         }
         self.network.reclaim_chunks();
-        if let Some(pressure) = affinity.adjust(now.mono) {
+        if let Some(pressure) = affinity.adjust(now.mono, self.polling.is_active()) {
+            let pauses = self.polling.record_sample(pressure.is_contended);
+            self.counters.polling_pauses.add(pauses.into());
             self.spinner.record_pressure(pressure);
             self.files.set_contended(pressure.is_contended);
             self.io_sample.is_cpu_saturated = pressure.is_saturated;
@@ -496,21 +509,46 @@ impl<M: Send + 'static> Core<M> {
         files.end_of_turn();
     }
 
-    /// Returns how long to wait for the next input. An idle core first spins for a while.
-    fn spin_or_prepare_sleep(&mut self) -> std::io::Result<Wait> {
+    /// Ends the busy time and returns that moment, unless another turn must follow at once.
+    #[inline]
+    fn become_idle(&mut self) -> std::io::Result<Option<Instant>> {
         if self.is_busy() {
-            return Ok(Wait::No);
+            return Ok(None);
         }
-        let mut idle_since = self.clock.mono();
+        let idle_since = self.clock.mono();
         if idle_since >= self.release_at {
             self.release_at = idle_since + RELEASE_INTERVAL;
             // Submit first, so that the turn's operations do not wait for the release.
             self.ring.submit()?;
             self.network.free_spare_chunks();
             (self.release_memory)();
-            return Ok(Wait::No);
+            return Ok(None);
         }
         self.load.end_turn(idle_since, &self.counters);
+        Ok(Some(idle_since))
+    }
+
+    /// Waits for input or a timer without sleeping. It runs no turn, so its time is idle time.
+    async fn poll(&mut self, idle_since: Instant) -> std::io::Result<()> {
+        self.counters.polls.add(1);
+        // Only a turn can notice that the CPU is contended.
+        let deadline = self.deadline().min(self.sample_at);
+        let (mut now, mut yield_at) = (idle_since, idle_since + YIELD_INTERVAL);
+        while now < deadline && !self.has_input() {
+            if now >= yield_at {
+                std::thread::yield_now();
+                yield_at = now + YIELD_INTERVAL;
+            }
+            std::hint::spin_loop();
+            // This submits on io_uring, and is the only way to poll on glommio.
+            self.ring.wait(Wait::No).await?;
+            now = self.clock.mono();
+        }
+        Ok(())
+    }
+
+    /// Returns how long to wait for the next input. An idle core first spins for a while.
+    fn spin_or_prepare_sleep(&mut self, mut idle_since: Instant) -> std::io::Result<Wait> {
         let deadline = self.deadline();
         if self.spinner.yields(idle_since, deadline) {
             self.ring.submit()?;

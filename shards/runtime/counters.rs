@@ -59,6 +59,10 @@ counters! {
     events,
     /// Times that the thread slept in the ring.
     sleeps,
+    /// Times that it polled instead.
+    polls,
+    /// Times that it paused polling because its CPU was contended.
+    polling_pauses,
     /// Threads woken by this one.
     wakes_sent,
     /// Messages received from other threads.
@@ -91,7 +95,7 @@ counters! {
     receive_budget_reached,
     /// Times that accepting paused because no file descriptor was left.
     accept_paused,
-    /// Time spent in turns, as opposed to spinning and sleeping.
+    /// Time spent in turns, as opposed to spinning, polling and sleeping.
     busy_nanos,
     /// Turns that took 50 ms or more.
     stalls,

@@ -23,6 +23,7 @@ mod monitor;
 mod network;
 mod node;
 mod open_files;
+mod polling;
 mod remote;
 mod resolver;
 mod scratch;

@@ -8,7 +8,7 @@ use crate::counters::Counters;
 /// A turn of this length delays every request of the core noticeably.
 const STALL_MIN: Duration = Duration::from_millis(50);
 
-/// Counts the time of turns. Spinning and sleeping are idle time.
+/// Counts the time of turns. Spinning, polling and sleeping are idle time.
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
     turn_started: Option<Instant>,

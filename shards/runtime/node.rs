@@ -258,7 +258,8 @@ impl Launch {
                     tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
                 };
                 let neighbours = neighbours(cpu, &self.cpus, &settings.numa_nodes);
-                Affinity::pin(cpu, neighbours).map_err(warn).ok()
+                let polls = spec.machines.iter().any(|(shard, _)| settings.polls(*shard));
+                Affinity::pin(cpu, neighbours, polls).map_err(warn).ok()
             });
             let affinity = affinity.unwrap_or_else(Affinity::unpinned);
             shared.set_ring(links.thread(), ring.handle());

@@ -14,6 +14,8 @@ use crate::tls_workers::TlsWorkers;
 pub struct Settings {
     /// The backend to use. Without one it is io_uring, or epoll if that is unavailable.
     pub backend: Option<Backend>,
+    /// The threads of the shards below this number poll instead of sleeping.
+    pub polling_shards: usize,
     /// The kernel buffers of accepted connections.
     pub socket_buffers: SocketBuffers,
     /// The capacity of a lane between two machines, unless the node has too many lanes for that.
@@ -62,10 +64,17 @@ pub struct Settings {
     pub monitor: Option<Monitor>,
 }
 
+impl Settings {
+    pub(crate) fn polls(&self, shard: ShardId) -> bool {
+        usize::from(shard.0) < self.polling_shards
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
             backend: None,
+            polling_shards: 0,
             socket_buffers: SocketBuffers::default(),
             lane_slots: 1024,
             lane_backlog_max: 1 << 22,

@@ -1,6 +1,7 @@
 //! `corelane check FILE`: reports whether a node would start, and changes nothing.
 
 mod certificates;
+mod latency;
 mod storage;
 mod systemd;
 
@@ -67,6 +68,7 @@ fn check(
         systemd::check(file, &paths, &mut report);
     }
     if let Ok(prepared) = &prepared {
+        latency::check(&prepared.layout, &mut report);
         listeners(&prepared.plan, is_running, &mut report);
         prepared.store.iter().for_each(|store| object_store(store, &mut report));
     }
@@ -83,6 +85,10 @@ struct Report {
 impl Report {
     fn ok(&self, subject: &str, text: &str) {
         output::print_line(&format!("ok       {subject}: {text}"));
+    }
+
+    fn note(&self, subject: &str, text: &str) {
+        output::print_line(&format!("note     {subject}: {text}"));
     }
 
     fn warning(&mut self, subject: &str, text: &str) {
@@ -117,6 +123,7 @@ fn describe(Prepared { plan, layout, tasks, .. }: &Prepared, report: &mut Report
     };
     report.ok("configuration", &format!("node {}, {roles}", plan.config.node_id));
     report.ok("cores", &layout.describe());
+    layout.warning().iter().for_each(|warning| report.warning("cores", warning));
     report.ok("memory", &format!("{} MiB for requests and responses", plan.memory_bytes / MIB));
     let limit = tasks.limit.map_or("unlimited".to_owned(), |limit| limit.to_string());
     match tasks.warning() {

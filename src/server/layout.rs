@@ -9,6 +9,8 @@ use crate::topology::{Topology, format_cpu_ranges, parse_cpu_ranges};
 const DEDICATED_QUORUM_CORES_MIN: usize = 4;
 /// With at least this many physical cores, that is a physical core: its SMT siblings stay free.
 const PHYSICAL_QUORUM_CORES_MIN: usize = 8;
+/// Polling shards leave one in this many physical cores to other threads and to interrupts.
+const CORES_PER_SPARE: usize = 8;
 /// The limit on `corelane.shards`. The memory of the mesh grows with its square.
 const SHARDS_MAX: u16 = 256;
 
@@ -27,9 +29,33 @@ pub(crate) struct Layout {
     listed: Option<Vec<usize>>,
     /// The cgroup's CPU quota, if it is less than the CPUs that the node may use.
     quota: Option<usize>,
+    polling: Polling,
+}
+
+/// The effect of `corelane.polling.enable` (decision 0092).
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Polling {
+    Off,
+    /// The data shards poll, and the threads that run no shard are confined to these CPUs.
+    On {
+        spare: Vec<usize>,
+    },
+    /// It would add latency, for this reason.
+    Refused(&'static str),
 }
 
 impl Layout {
+    /// Whether the data shards poll instead of sleeping.
+    pub(crate) fn polls(&self) -> bool {
+        matches!(self.polling, Polling::On { .. })
+    }
+
+    /// Why they do not, although the settings ask for it.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Polling::Refused(cause) = self.polling else { return None };
+        Some(format!("corelane.polling.enable has no effect, because {cause}"))
+    }
+
     /// The number of threads that run shards. The quorum shares that of a data shard on its core.
     pub(crate) fn event_loops(&self) -> usize {
         self.data.len() + usize::from(!self.data.contains(&self.quorum))
@@ -49,10 +75,13 @@ impl Layout {
             list if list.is_empty() => list,
             list => format!(" on CPU {list}"),
         };
-        format!("{data}{cpus}, and the quorum on CPU {}", self.quorum)
+        let shards = format!("{data}{cpus}, and the quorum on CPU {}", self.quorum);
+        let Polling::On { spare } = &self.polling else { return shards };
+        format!("{shards}; data shards poll, and leave CPU {} spare", format_cpu_ranges(spare))
     }
 
-    /// Confines the process to `corelane.cpu.list`, and logs the effect of a CPU quota.
+    /// Confines the process to the spare CPUs or to `corelane.cpu.list`, and logs the effect of a
+    /// CPU quota. Shards later pin themselves to their own CPUs.
     pub(crate) fn apply(&self) -> Result<(), String> {
         if let Some(quota) = self.quota {
             let cores = self.data.iter().chain([&self.quorum]).collect::<SortedSet<_>>().len();
@@ -61,6 +90,11 @@ impl Layout {
             } else {
                 tracing::info!(quota, "running unpinned within the cgroup's CPU quota");
             }
+        }
+        if let Polling::On { spare } = &self.polling {
+            tracing::info!(spare_cores = ?spare, "data shards poll instead of sleeping");
+            return runtime::confine(spare)
+                .map_err(|error| format!("cannot apply corelane.polling.enable: {error}"));
         }
         let Some(cpus) = &self.listed else { return Ok(()) };
         runtime::confine(cpus).map_err(|error| format!("cannot apply corelane.cpu.list: {error}"))
@@ -116,7 +150,43 @@ fn distribute(
     } else {
         (Vec::new(), topology.by_preference()[wanted - 1])
     };
-    Ok(Layout { data, quorum, is_pinned, numa_nodes: topology.numa_nodes(), listed, quota })
+    let (numa_nodes, polling) = (topology.numa_nodes(), Polling::Off);
+    let layout = Layout { data, quorum, is_pinned, numa_nodes, listed, quota, polling };
+    if !is_broker || !settings.corelane_polling_enable {
+        return Ok(layout);
+    }
+    let polling = with_polling(layout.clone(), &topology, settings);
+    Ok(polling.unwrap_or_else(|cause| Layout { polling: Polling::Refused(cause), ..layout }))
+}
+
+/// Frees some CPUs, unless `corelane.cores` has chosen how many. Fails if polling would do harm.
+fn with_polling(
+    mut layout: Layout,
+    topology: &Topology,
+    settings: &SimpleSettings,
+) -> Result<Layout, &'static str> {
+    const THROTTLED: &str = "polling would use up the cgroup's CPU quota. Remove the quota, or \
+        limit the cpuset or corelane.cpu.list to that many CPUs";
+    const NO_SPARE: &str = "no CPU would be left for disk threads and interrupts. Add CPUs, or \
+        lower corelane.cores";
+    const SHARED: &str = "shards would share a CPU. Lower corelane.shards";
+    if layout.quota.is_some() {
+        return Err(THROTTLED);
+    }
+    if settings.corelane_cores == CountOrAuto::Auto {
+        let rest = topology.without_every(CORES_PER_SPARE);
+        let wanted = Some(rest.by_preference().len()).filter(|it| *it > 0).ok_or(NO_SPARE)?;
+        (layout.data, layout.quorum) = broker_cores(&rest, wanted, settings).or(Err(NO_SPARE))?;
+    }
+    if SortedSet::from_iter(&layout.data).len() < layout.data.len() {
+        return Err(SHARED);
+    }
+    let mut spare = topology.by_preference();
+    spare.retain(|cpu| !layout.data.contains(cpu) && *cpu != layout.quorum);
+    if spare.is_empty() {
+        return Err(NO_SPARE);
+    }
+    Ok(Layout { polling: Polling::On { spare }, ..layout })
 }
 
 /// The core of each data shard, and that of the quorum.
@@ -286,6 +356,47 @@ mod tests {
             let text =
                 distribute(&cores, quota, &settings(text), is_broker, read).unwrap().describe();
             assert!(text.starts_with(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn polling_leaves_whole_cores_on_each_numa_node() {
+        let (sockets, adjacent) = (trees::two_sockets(), trees::adjacent_siblings());
+        for (tree, cpus, quota, text, shards, spare) in [
+            (&*sockets, 64, 64, "", 54, "0,8,16,24,32,40,48,56,63"),
+            ("", 64, 64, "", 55, "0,8,16,24,32,40,48,56"),
+            ("", 64, 64, "corelane.cores=60", 59, "60-63"),
+            ("", 64, 4, "corelane.cpu.list=8-11", 3, "8"),
+            ("", 2, 2, "", 1, "0"),
+            (&adjacent, 8, 8, "", 5, "0-1"),
+            (&adjacent, 2, 2, "", 1, "0"),
+        ] {
+            let settings = settings(&format!("corelane.polling.enable=true\n{text}"));
+            let read = |cpus: &[usize]| trees::read(tree, cpus);
+            let layout =
+                distribute(&Vec::from_iter(0..cpus), quota, &settings, true, read).unwrap();
+            assert!(layout.describe().ends_with(&format!("CPU {spare} spare")), "{layout:?}");
+            assert_eq!((layout.data.len(), layout.polls()), (shards, true), "{layout:?}");
+        }
+    }
+
+    #[test]
+    fn polling_that_would_add_latency_changes_nothing() {
+        for (cpus, quota, text, is_broker, cause) in [
+            (64, 8, "", true, "CPU quota"),
+            (1, 1, "", true, "no CPU would be left"),
+            (8, 8, "corelane.cores=8", true, "no CPU would be left"),
+            (2, 2, "corelane.quorum.cores=1", true, "no CPU would be left"),
+            (8, 8, "corelane.shards=7", true, "share a CPU"),
+            (8, 8, "", false, ""),
+        ] {
+            let [off, on] = [false, true].map(|polls| {
+                let settings = settings(&format!("corelane.polling.enable={polls}\n{text}"));
+                let cores = Vec::from_iter(0..cpus);
+                distribute(&cores, quota, &settings, is_broker, Topology::flat).unwrap()
+            });
+            assert!(!on.polls() && on.warning().unwrap_or_default().contains(cause), "{on:?}");
+            assert_eq!(Layout { polling: Polling::Off, ..on }, off);
         }
     }
 

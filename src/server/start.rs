@@ -94,6 +94,7 @@ fn runtime_settings(config: &BrokerConfig, layout: &Layout, descriptors: Descrip
     Settings {
         connections_max: descriptors.total as usize,
         backend: io_settings::backend(config),
+        polling_shards: if layout.polls() { layout.data.len() } else { 0 },
         socket_buffers: io_settings::socket_buffers(config),
         receive_bytes_max: io_settings::receive_bytes_max(layout.event_loops()),
         measure_memory: memory::meter(),
@@ -118,7 +119,7 @@ impl Prepared {
     pub(crate) fn run(self, directories: Directories) -> Result<(), String> {
         self.security_warnings().into_iter().for_each(log_warning);
         let Prepared { mut plan, layout, tasks, mut settings, tls, store } = self;
-        tasks.warning().into_iter().for_each(log_warning);
+        tasks.warning().into_iter().chain(layout.warning()).for_each(log_warning);
         tracing::info!(
             node = %plan.config.node_id,
             cluster = directories.cluster_id,

@@ -61,6 +61,17 @@ impl Topology {
         cpus.into_iter().map(|(.., number)| number).collect()
     }
 
+    /// Leaves out the first of every `step` physical cores, with its siblings. Of a single physical
+    /// core, it leaves out the first CPU.
+    pub(crate) fn without_every(&self, step: usize) -> Self {
+        let (cpus, physical) = (self.by_preference(), self.physical_cores());
+        let is_left_out = |cpu| match physical {
+            1 => cpu == cpus[0],
+            _ => cpus[..physical].iter().step_by(step).any(|it| self.are_siblings(*it, cpu)),
+        };
+        Self(self.0.iter().copied().filter(|cpu| !is_left_out(cpu.number)).collect())
+    }
+
     pub(crate) fn physical_cores(&self) -> usize {
         self.0.iter().filter(|cpu| self.rank(cpu) == 0).count()
     }
@@ -142,15 +153,21 @@ pub(crate) mod trees {
     }
 
     /// Writes a tree, and reads it for these CPUs.
-    #[allow(clippy::disallowed_methods, reason = "the test writes its input")]
     pub(crate) fn read(tree: &str, cpus: &[usize]) -> Topology {
+        Topology::read(write(tree).path(), cpus)
+    }
+
+    /// A repeated path adds a line to its file.
+    #[allow(clippy::disallowed_methods, reason = "the test writes its input")]
+    pub(crate) fn write(tree: &str) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (path, content) in tree.lines().map(|line| line.split_once(':').unwrap()) {
             let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, format!("{content}\n")).unwrap();
+            let before = fs::read_to_string(&path).unwrap_or_default();
+            fs::write(path, format!("{before}{content}\n")).unwrap();
         }
-        Topology::read(root.path(), cpus)
+        root
     }
 }
 

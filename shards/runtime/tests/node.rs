@@ -60,6 +60,41 @@ fn requests_and_replies_keep_their_order_through_full_lanes() {
     }
 }
 
+/// Each round waits for a socket, a disk thread, a timer and another core.
+#[test]
+fn a_polling_core_neither_sleeps_nor_runs_turns_between_its_inputs() {
+    const ROUNDS: u64 = 20;
+    let ((mut listen, address), mut client) = (listener(1), None);
+    let polling = machine(move |now, event, effects: &mut Effects<u64>| match event {
+        Event::Received { socket, bytes } => {
+            client = Some(Event::Received { socket, bytes });
+            let (token, path) = (io_api::Token::NONE, std::env::temp_dir());
+            effects.push(Effect::File(io_api::FileEffect::Space { token, path }));
+        }
+        Event::File { .. } => effects.push(Effect::WakeAt(now.mono + Duration::from_millis(2))),
+        Event::WakeUp => effects.request(ShardId(1), 0),
+        Event::Mesh { .. } => fixture::echo(client.as_ref().expect("a request"), effects),
+        event => listen(now, event, effects),
+    });
+    let sleeping = machine(|_, event, effects: &mut Effects<u64>| {
+        if let Event::Mesh { from, message } = event {
+            effects.reply(from, message);
+        }
+    });
+    let settings = Settings { polling_shards: 1, ..Settings::default() };
+    let node = start(vec![vec![polling], vec![sleeping]], settings);
+    let mut stream = fixture::connect(next(&address));
+    for _ in 0..ROUNDS {
+        stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])).unwrap();
+        // On a busy machine, the core pauses its polling after a few rounds.
+        let counters = node.counters()[0].1;
+        assert!(counters.sleeps == 0 || counters.polling_pauses > 0, "{counters:?}");
+    }
+    let counters = node.counters();
+    assert!(counters[0].1.turns < 25 * ROUNDS && counters[1].1.polls == 0, "{counters:?}");
+    stop(node);
+}
+
 #[test]
 fn a_backlog_that_overflows_ends_the_node() {
     let make = || {

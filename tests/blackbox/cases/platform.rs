@@ -1,4 +1,4 @@
-//! A node's use of its environment: the I/O backend, CPU quotas and CPU lists.
+//! A node's use of its environment: the I/O backend, CPU quotas, CPU lists and polling.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};
@@ -109,6 +109,33 @@ fn a_cpu_list_confines_every_thread() {
     let threads = threads(&broker);
     assert!(threads.iter().all(|(_, cpus)| cpus == last), "{threads:?}");
     assert_eq!(only_shard(&broker).0, format!("core-{last}"));
+}
+
+// Tests configs (broker): corelane.polling.enable
+#[test]
+fn a_polling_shard_has_its_cpu_to_itself() {
+    if target() == Target::Kafka {
+        return;
+    }
+    // Two CPUs keep the test small, and within the quota of a container.
+    let list = Vec::from_iter(own_cpus().split([',', '-']).take(2)).join(",");
+    let mut broker =
+        Broker::start(&[("corelane.polling.enable", "true"), ("corelane.cpu.list", &list)]);
+    let has_two_cpus = thread::available_parallelism().unwrap().get() > 1;
+    let Some((spare, own)) = list.split_once(',').filter(|_| has_two_cpus) else {
+        broker.await_log("corelane.polling.enable has no effect");
+        return;
+    };
+    broker.client().create_topic(TOPIC, 1, &[("flush.messages", "1")]);
+    assert_eq!(broker.client().produce(TOPIC, 0, &["polled"]), 0);
+    assert_eq!(only_shard(&broker).1, own);
+    await_that("all other threads are on the spare CPU", || {
+        let is_of_shard = |name: &str| name.starts_with("core-") || name.starts_with("iou-");
+        threads(&broker).iter().all(|(name, cpus)| is_of_shard(name) || cpus == spare)
+    });
+    broker.stop();
+    let log = broker.log_text();
+    assert!(log.contains(" polls=") && !log.contains(" polls=0 polling_pauses=0 "), "{log}");
 }
 
 /// Produces with `acks=all`, stops the leader, and reads everything from the next one.

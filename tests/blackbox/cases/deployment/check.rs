@@ -64,7 +64,7 @@ impl WorkDir {
 fn check_changes_nothing_before_and_after_formatting() {
     let work_dir = WorkDir::new("");
     let before = work_dir.listing();
-    work_dir.run("check file").ok().says("not formatted yet");
+    work_dir.run("check file").ok().says("not formatted yet").says(" latency: ");
     assert_eq!(work_dir.listing(), before);
     work_dir.format().ok();
     let before = work_dir.listing();
