@@ -3,9 +3,9 @@
 //! A rate applies to the node, so its shards share it. Traffic of in-sync replicas is neither
 //! delayed nor counted. Nor is that of a demoted replica, which Kafka would have kept in sync.
 
-use base::{Instant, Map, NodeId, Offset, SharedRate, SortedSet};
-use metadata::{Image, Partition, Resource, ResourceType};
-use shard_messages::{PartitionKey, Placement};
+use base::{Instant, Map, NodeId, Offset, SharedRate, SortedSet, TopicId};
+use metadata::{Image, Partition, Resource, ResourceType, Topic};
+use shard_messages::{PartitionKey, Placement, Published};
 
 use crate::setup::Setup;
 
@@ -29,6 +29,12 @@ impl Side {
         }
     }
 
+    fn bytes_per_second(self, node: NodeId, image: &Image) -> Option<u64> {
+        let value =
+            |broker: &str| image.configs_of(ResourceType::Broker, broker)?.get(self.keys().0);
+        value(&node.to_string()).or_else(|| value(""))?.trim().parse().ok()
+    }
+
     /// Whether `node` has catch-up traffic of a partition on this side.
     fn has_traffic(self, node: NodeId, partition: &Partition) -> bool {
         let mut lagging = partition.replicas.iter().filter(|it| !partition.isr.contains(it));
@@ -40,7 +46,7 @@ impl Side {
 }
 
 /// A node's throttle, as it applies to one shard.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Quota {
     rate: SharedRate,
     bytes_per_second: Option<u64>,
@@ -53,35 +59,101 @@ pub struct Quota {
 impl Quota {
     /// The quota of a shard according to the metadata. It has no partitions if no rate is set.
     pub fn of(side: Side, image: &Image, placement: &Placement, setup: &Setup) -> Self {
-        let ((rate_key, replicas_key), node) = (side.keys(), setup.node);
-        let own = Resource::new(ResourceType::Broker, node.to_string());
-        let value = image.config(&own, rate_key);
-        let value = value.or_else(|| image.config(&Resource::all_brokers(), rate_key));
-        let bytes_per_second = value.and_then(|rate| rate.trim().parse::<u64>().ok());
-        let (mut partitions, mut exempt) = (SortedSet::new(), SortedSet::new());
-        for topic in bytes_per_second.iter().flat_map(|_| image.topics().values()) {
-            let list = image.config(&Resource::topic(&*topic.name), replicas_key);
-            let Some(is_listed) = list.map(|list| listed_for(node, list)) else { continue };
-            for (index, partition) in topic.partitions.iter().filter(|(it, _)| is_listed(it.0)) {
-                let key = PartitionKey { topic: topic.id, partition: *index };
-                if side.has_traffic(node, partition) && placement.owner(key) == Some(setup.shard) {
-                    let demoted = partition.replicas.iter().filter(|id| {
-                        image.replica_demotion(**id, partition).is_some()
-                            && !partition.adding_replicas.contains(id)
-                    });
-                    exempt.extend(demoted.map(|id| (key, *id)));
-                    if matches!(side, Side::Leader) || !exempt.contains(&(key, node)) {
-                        partitions.insert(key);
-                    }
-                }
-            }
-        }
         let rate = match side {
             Side::Leader => setup.budgets.leader_throttle.clone(),
             Side::Follower => setup.budgets.follower_throttle.clone(),
         };
-        Self { rate, bytes_per_second, partitions, exempt }
+        let bytes_per_second = side.bytes_per_second(setup.node, image);
+        let mut quota = Self { rate, bytes_per_second, ..Self::default() };
+        let configured = bytes_per_second.iter().flat_map(|_| image.all_configs().iter());
+        let listed = configured.filter(|(_, configs)| configs.contains_key(side.keys().1));
+        for topic in listed.filter_map(|(resource, _)| topic_of(image, resource)) {
+            quota.add(side, topic, image, placement, setup);
+        }
+        quota
     }
+
+    /// Turns the quota of `old` into that of `new`, and returns whether it may differ. Every shard
+    /// does this for every image, also in an idle cluster, so it visits only what has changed.
+    pub fn update(
+        &mut self,
+        side: Side,
+        old: Option<&Published>,
+        new: &Published,
+        setup: &Setup,
+    ) -> bool {
+        let Published { image, placement, .. } = new;
+        let Some(topics) = old.and_then(|old| self.outdated_topics(side, old, new, setup.node))
+        else {
+            *self = Self::of(side, image, placement, setup);
+            return true;
+        };
+        if topics.is_empty() {
+            return false;
+        }
+        self.partitions.retain(|key| !topics.contains(&key.topic));
+        self.exempt.retain(|(key, _)| !topics.contains(&key.topic));
+        for topic in topics.iter().filter_map(|id| image.topic(*id)) {
+            self.add(side, topic, image, placement, setup);
+        }
+        true
+    }
+
+    /// Returns none if the change can affect every topic.
+    fn outdated_topics(
+        &self,
+        side: Side,
+        old: &Published,
+        new: &Published,
+        node: NodeId,
+    ) -> Option<SortedSet<TopicId>> {
+        let image = &*new.image;
+        if side.bytes_per_second(node, image) != self.bytes_per_second
+            || !image.demotions().eq(old.image.demotions())
+        {
+            return None;
+        }
+        let mut topics = SortedSet::new();
+        if self.bytes_per_second.is_some() {
+            let changes = image.topics().changes_since(old.image.topics());
+            topics.extend(changes.into_iter().map(|change| *change.key()));
+            let configs = image.configs_changed_since(&old.image);
+            topics.extend(configs.iter().filter_map(|it| Some(topic_of(image, it)?.id)));
+            topics.extend(new.placement.topics_changed_since(&old.placement));
+        }
+        Some(topics)
+    }
+
+    fn add(
+        &mut self,
+        side: Side,
+        topic: &Topic,
+        image: &Image,
+        placement: &Placement,
+        setup: &Setup,
+    ) {
+        let (configs, node) = (image.configs_of(ResourceType::Topic, &topic.name), setup.node);
+        let Some(list) = configs.and_then(|it| it.get(side.keys().1)) else { return };
+        let is_listed = listed_for(node, list);
+        for (index, partition) in topic.partitions.iter().filter(|(it, _)| is_listed(it.0)) {
+            let key = PartitionKey { topic: topic.id, partition: *index };
+            if side.has_traffic(node, partition) && placement.owner(key) == Some(setup.shard) {
+                let demoted = partition.replicas.iter().filter(|id| {
+                    image.replica_demotion(**id, partition).is_some()
+                        && !partition.adding_replicas.contains(id)
+                });
+                self.exempt.extend(demoted.map(|id| (key, *id)));
+                if matches!(side, Side::Leader) || !self.exempt.contains(&(key, node)) {
+                    self.partitions.insert(key);
+                }
+            }
+        }
+    }
+}
+
+fn topic_of<'a>(image: &'a Image, resource: &Resource) -> Option<&'a Topic> {
+    let name = (resource.resource_type == ResourceType::Topic).then_some(&resource.name)?;
+    image.topic_by_name(name).map(|topic| &**topic)
 }
 
 /// Which partitions of `node` a list of throttled replicas names: `*`, or `partition:broker` pairs.
@@ -165,8 +237,14 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use base::{Duration, PartitionIndex, ShardId, Uuid};
-    use protocol::{ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
+    use protocol::{
+        ConfigRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
+        RemoveTopicRecord, TopicRecord,
+    };
+    use shard_messages::ShardMove;
 
     use super::*;
     use crate::fixture::Fixture;
@@ -251,5 +329,62 @@ mod tests {
                 assert_eq!((quota.bytes_per_second, quota.partitions.len()), (Some(600), count));
             }
         }
+    }
+
+    fn replay(view: &mut Published, record: impl Into<metadata::Record>) {
+        Arc::make_mut(&mut view.image).replay(&record.into()).expect("it is valid");
+    }
+
+    fn configure(view: &mut Published, kind: i8, resource: &str, key: &str, value: Option<&str>) {
+        let text = |it: &str| it.to_owned().into();
+        let (resource_name, name, value) = (text(resource), text(key), value.map(text));
+        let record = ConfigRecord { resource_type: kind, resource_name, ..Default::default() };
+        replay(view, ConfigRecord { name, value, ..record });
+    }
+
+    #[test]
+    fn an_update_visits_only_the_changed_topics_and_equals_a_full_pass() {
+        let (Fixture { setup, mut view, .. }, side) = (Fixture::new(""), Side::Leader);
+        let (setup, (rate, list)) = (Setup { shard: ShardId(0), ..setup }, side.keys());
+        (view.image, view.placement) = (image(side, &[(2, false)]).into(), Placement::new(2));
+        for number in 2..=200 {
+            let (name, topic_id) = (number.to_string().into(), Uuid([number; 16]));
+            replay(&mut view, TopicRecord { name, topic_id, ..Default::default() });
+            configure(&mut view, 2, &number.to_string(), list, Some("*"));
+        }
+        let mut quota = Quota::default();
+        assert!(quota.update(side, None, &view, &setup));
+        // Returns the visited topics, the throttled partitions and the exempt replicas.
+        let mut step = |change: &dyn Fn(&mut Published)| {
+            let old = view.clone();
+            change(&mut view);
+            let visits = quota.outdated_topics(side, &old, &view, setup.node).map(|it| it.len());
+            assert_eq!(quota.update(side, Some(&old), &view, &setup), visits != Some(0));
+            let full = Quota::of(side, &view.image, &view.placement, &setup);
+            assert_eq!((&quota.partitions, &quota.exempt), (&full.partitions, &full.exempt));
+            (visits, quota.partitions.len(), quota.exempt.len())
+        };
+        let topic_id = KEY.topic;
+        let change = PartitionChangeRecord { topic_id, partition_id: 0, ..Default::default() };
+        let isr = |isr| PartitionChangeRecord { isr: Some(isr), ..change.clone() };
+        let to = |shard| ShardMove { key: KEY, source: ShardId(1 - shard), target: ShardId(shard) };
+        let demote = |it: &mut Published| {
+            let value = Some("-1,2:0:demoted:slow::60:late");
+            configure(it, 16, metadata::DEMOTIONS_RESOURCE, "metrics", value);
+        };
+        assert_eq!(step(&|it| it.placement.place(topic_id, 1)), (Some(1), 1, 0));
+        assert_eq!(step(&|it| replay(it, protocol::NoOpRecord::default())), (Some(0), 1, 0));
+        assert_eq!(step(&|it| configure(it, 2, "7", list, None)), (Some(1), 1, 0));
+        assert_eq!(step(&|it| configure(it, 2, "t", list, None)), (Some(1), 0, 0));
+        assert_eq!(step(&|it| configure(it, 2, "t", list, Some("0:1"))), (Some(1), 1, 0));
+        assert_eq!(step(&demote), (None, 1, 1));
+        assert_eq!(step(&|it| it.placement.move_partition(to(1))), (Some(1), 0, 0));
+        assert_eq!(step(&|it| it.placement.move_partition(to(0))), (Some(1), 1, 1));
+        assert_eq!(step(&|it| replay(it, isr(vec![1, 2]))), (Some(1), 0, 0));
+        assert_eq!(step(&|it| configure(it, 4, "", rate, None)), (None, 0, 0));
+        assert_eq!(step(&|it| replay(it, isr(vec![1]))), (Some(0), 0, 0));
+        assert_eq!(step(&|it| configure(it, 4, "1", rate, Some("5"))), (None, 1, 1));
+        let removal = || RemoveTopicRecord { topic_id, ..Default::default() };
+        assert_eq!(step(&|it| replay(it, removal())), (Some(1), 0, 0));
     }
 }

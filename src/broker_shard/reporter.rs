@@ -1,7 +1,7 @@
 //! Builds and publishes the shard's report (decision 0032).
 //!
 //! Groups, share partitions and replicas are visited in slices, one per turn. The last turn copies
-//! the rest at once: up to 10,000 topics' counters and every histogram that has changed.
+//! the rest at once: the topics' counters and the histograms that have changed.
 //! Publishing then frees the previous report on the core, unless a reader still holds it.
 
 use std::sync::Arc;
@@ -110,9 +110,7 @@ impl Reporter {
             Stage::Tiering(_) | Stage::Rest => {
                 self.listed_replicas = report.partitions.len();
                 complete(cx, sources, &mut report);
-                let mut total = report.other_topics;
-                report.topics.iter().for_each(|topic| total += topic.counters);
-                self.traffic.record(report.wall_ms, total);
+                self.traffic.record(report.wall_ms, report.all_topics);
                 return cx.effects.push(Effect::Report(Arc::new(*report)));
             }
         };
@@ -127,7 +125,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.server = sources.handlers.report(cx);
     report.followers = sources.handlers.report_followers(cx);
     report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
-    (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
+    (report.topics, report.all_topics) = sources.handlers.topic_traffic().report();
     sources.coordinators.report_totals(report);
     report.dead_letters = sources.dead_letters.counts();
     let directories = (0..).zip(cx.setup.log_directories.iter()).map(|(index, directory)| {

@@ -25,6 +25,7 @@ use broker_replicas::replication::{
     AlterPartitionManager, LogStartPoller, ReplicaFetcher, Resignations,
 };
 use broker_replicas::setup::Setup;
+use broker_replicas::throttle::Quota;
 use broker_services::cluster::{
     Acceptor, DeletionTracker, DirectoryAssignments, DynamicConfig, Lifecycle, MetadataPublisher,
     ShardBalancer,
@@ -61,6 +62,8 @@ pub(super) struct Router {
     /// `None` without `remote.log.storage.system.enable`.
     tiering: Option<Box<Tiering>>,
     fetcher: ReplicaFetcher,
+    leader_quota: Quota,
+    follower_quota: Quota,
     log_starts: LogStartPoller,
     alter_partition: AlterPartitionManager,
     resignations: Resignations,
@@ -102,6 +105,8 @@ impl Router {
             end_offsets: EndOffsets::default(),
             tiering: Tiering::new(setup, random.fork("tiering")),
             fetcher: ReplicaFetcher::new(setup),
+            leader_quota: Quota::default(),
+            follower_quota: Quota::default(),
             log_starts: LogStartPoller::default(),
             alter_partition: AlterPartitionManager::default(),
             resignations: Resignations::default(),

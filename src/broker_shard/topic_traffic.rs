@@ -3,54 +3,75 @@
 use std::sync::Arc;
 
 use base::{Map, TopicId};
-use metadata::{Image, TopicChange};
+use metadata::{Image, SharedMap, TopicChange};
 use telemetry::{TopicCounters, TopicReport};
 
 /// Topics with counters of their own.
 const TOPICS_MAX: usize = 10_000;
 
 /// Only topics of the metadata get an entry, so requests for other names cannot grow it.
+///
+/// A shard counts every topic that its connections use, so all shards can have all topics. A report
+/// therefore shares the counters of idle topics with the previous one.
 #[derive(Debug)]
 pub(crate) struct TopicTraffic {
-    topics: Map<TopicId, TopicReport>,
+    topics: SharedMap<TopicId, TopicReport>,
     topics_max: usize,
-    other: TopicCounters,
+    /// The traffic since the last report, which is in neither `topics` nor `total` yet.
+    recent: Map<TopicId, TopicCounters>,
+    /// Includes unknown, excess and deleted topics, so it never falls.
+    total: TopicCounters,
 }
 
 impl Default for TopicTraffic {
     fn default() -> Self {
-        Self { topics: Map::default(), topics_max: TOPICS_MAX, other: TopicCounters::default() }
+        let (topics, recent, total) = Default::default();
+        Self { topics, topics_max: TOPICS_MAX, recent, total }
     }
 }
 
 impl TopicTraffic {
-    /// Adds to a topic's counters, or to the shared ones of unknown and excess topics.
+    /// Adds to a topic's counters. An unknown or excess topic counts only in the total.
     pub(crate) fn add(&mut self, image: Option<&Image>, topic: TopicId, counters: TopicCounters) {
-        if let Some(known) = self.topics.get_mut(&topic) {
-            known.counters += counters;
-        } else if self.topics.len() < self.topics_max
-            && let Some(name) = image.and_then(|image| image.topic_name(topic))
-        {
-            self.topics.insert(topic, TopicReport { name: Arc::clone(name), counters });
+        if let Some(recent) = self.recent.get_mut(&topic) {
+            *recent += counters;
+        } else if self.try_list(image, topic) && counters != TopicCounters::default() {
+            self.recent.insert(topic, counters);
         } else {
-            self.other += counters;
+            self.total += counters;
         }
     }
 
-    /// Moves the counts of deleted topics to the shared counters, so that their sum never falls.
+    /// Forgets deleted topics.
     pub(crate) fn on_metadata(&mut self, old: &Image, new: &Image) {
         for change in new.topics_changed_since(old) {
-            if let TopicChange::Removed(topic) = change
-                && let Some(removed) = self.topics.remove(&topic.id)
-            {
-                self.other += removed.counters;
+            if let TopicChange::Removed(topic) = change {
+                self.topics.remove(&topic.id);
             }
         }
     }
 
-    /// The topics, and the shared counters.
-    pub(crate) fn report(&self) -> (Vec<TopicReport>, TopicCounters) {
-        (self.topics.values().cloned().collect(), self.other)
+    /// The topics, and the total.
+    pub(crate) fn report(&mut self) -> (SharedMap<TopicId, TopicReport>, TopicCounters) {
+        for (id, counters) in self.recent.drain() {
+            self.total += counters;
+            if let Some(topic) = self.topics.get_mut(&id) {
+                topic.counters += counters;
+            }
+        }
+        (self.topics.clone(), self.total)
+    }
+
+    /// Gives a topic an entry if possible, and returns whether it has one.
+    fn try_list(&mut self, image: Option<&Image>, topic: TopicId) -> bool {
+        if self.topics.contains_key(&topic) {
+            return true;
+        }
+        let image = image.filter(|_| self.topics.len() < self.topics_max);
+        let Some(name) = image.and_then(|image| image.topic_name(topic)) else { return false };
+        let (name, counters) = (Arc::clone(name), TopicCounters::default());
+        self.topics.insert(topic, TopicReport { name, counters });
+        true
     }
 }
 
@@ -82,11 +103,30 @@ mod tests {
                 TopicCounters { bytes_in, ..Default::default() },
             );
         }
-        let (topics, other) = traffic.report();
-        let topics: Vec<_> = topics.iter().map(|it| (&*it.name, it.counters.bytes_in)).collect();
-        assert_eq!((topics, other.bytes_in), (vec![("t1", 1010)], 101));
+        let (topics, total) = traffic.report();
+        let topics: Vec<_> = topics.values().map(|it| (&*it.name, it.counters.bytes_in)).collect();
+        assert_eq!((topics, total.bytes_in), (vec![("t1", 1010)], 1111));
         traffic.on_metadata(&old, &Image::default());
-        let (topics, other) = traffic.report();
-        assert_eq!((topics.len(), other.bytes_in), (0, 1111));
+        let (topics, total) = traffic.report();
+        assert_eq!((topics.len(), total.bytes_in), (0, 1111));
+    }
+
+    #[test]
+    fn a_report_copies_only_the_chunks_of_topics_with_traffic() {
+        let (image, mut traffic) = (image(&Vec::from_iter(1..=255)), TopicTraffic::default());
+        let mut report = |busy_topics| {
+            for id in 1..=255 {
+                let counters =
+                    TopicCounters { bytes_in: u64::from(id <= busy_topics), ..Default::default() };
+                traffic.add(Some(&image), Uuid([id; 16]), counters);
+            }
+            traffic.report().0
+        };
+        let first = report(255);
+        let copied = [0, 1].map(|busy_topics| {
+            let next = report(busy_topics);
+            first.values().zip(next.values()).filter(|(old, new)| !std::ptr::eq(*old, *new)).count()
+        });
+        assert_eq!((first.len(), copied), (255, [0, 64]));
     }
 }

@@ -28,6 +28,13 @@ use crate::{History, Identity, Probe, Process, Route, Sample, Settings, Thread};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+fn add_topics(data: &mut DataReport, topics: impl IntoIterator<Item = TopicReport>) {
+    for (id, topic) in (1_u128..).zip(topics) {
+        data.all_topics += topic.counters;
+        data.topics.insert(Uuid(id.to_be_bytes()), topic);
+    }
+}
+
 /// Broker 1, and topic `t`: partition 0 is in sync, 1 is under-replicated and 2 is offline.
 fn image(fenced: bool) -> Image {
     let (mut image, topic_id) = (Image::default(), Uuid([7; 16]));
@@ -287,7 +294,7 @@ fn history_has_one_point_per_report_and_forgets_old_latencies() {
         latest = sample(second, |data| {
             let counters =
                 TopicCounters { bytes_in: 500 * u64::from(second), ..Default::default() };
-            data.topics = vec![TopicReport { name: "t".into(), counters }];
+            add_topics(data, [TopicReport { name: "t".into(), counters }]);
             let (requests, stages) =
                 (latency.count(), vec![(Stage::Total, latency.clone().into())]);
             data.server.apis =
@@ -458,7 +465,7 @@ fn only_topics_with_share_requests_get_their_series() {
             name: name.into(),
             counters: TopicCounters { share_fetch_requests, ..Default::default() },
         };
-        data.topics = [("jobs", 2), ("t", 0)].map(topic).into();
+        add_topics(data, [("jobs", 2), ("t", 0)].map(topic));
     });
     let metrics = body("/metrics", &sample, &History::default());
     let name = "kafka_server_brokertopicmetrics_totalsharefetchrequests_total";
@@ -523,7 +530,7 @@ fn series_and_lists_are_bounded() {
     let sample = sample(1, |data| {
         let counters = TopicCounters { messages_in: 1, ..TopicCounters::default() };
         let topic = |index| TopicReport { name: format!("{index}").into(), counters };
-        data.topics = (0..TOPICS_MAX + 1).map(topic).collect();
+        add_topics(data, (0..TOPICS_MAX + 1).map(topic));
         data.partitions = (0..PARTITIONS_MAX as i32 + 2).map(replica).collect();
         data.groups.listed = (0..GROUPS_MAX + 3).map(|id| group(&format!("{id}"), 0..5)).collect();
         data.partitions_omitted = 10;

@@ -197,12 +197,7 @@ impl Image {
     /// The resources whose configuration differs between `old` and this image.
     pub fn configs_changed_since(&self, old: &Image) -> Vec<Resource> {
         let changes = self.configs.changes_since(&old.configs).into_iter();
-        let resources = changes.map(|change| match change {
-            Change::Added(resource, _)
-            | Change::Removed(resource, _)
-            | Change::Changed { key: resource, .. } => resource.clone(),
-        });
-        resources.collect()
+        changes.map(|change| change.key().clone()).collect()
     }
 
     /// A feature's finalized level; 0 if unset.

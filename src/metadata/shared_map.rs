@@ -40,6 +40,14 @@ pub enum Change<'a, K, V> {
     },
 }
 
+impl<'a, K, V> Change<'a, K, V> {
+    /// The key of the entry.
+    pub fn key(self) -> &'a K {
+        let (Self::Added(key, _) | Self::Removed(key, _) | Self::Changed { key, .. }) = self;
+        key
+    }
+}
+
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
         Self { chunks: Arc::default(), entries: 0 }

@@ -185,6 +185,11 @@ impl Placement {
         self.last_move
     }
 
+    /// The topics whose owners may differ from those in an older table.
+    pub fn topics_changed_since(&self, old: &Self) -> Vec<TopicId> {
+        self.topics.changes_since(&old.topics).into_iter().map(|change| *change.key()).collect()
+    }
+
     /// Forgets a topic that was deleted.
     pub fn remove(&mut self, topic: TopicId) {
         for slot in self.topics.remove(&topic).unwrap_or_default().iter() {

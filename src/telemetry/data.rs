@@ -7,6 +7,7 @@ use base::{
     Duration, NodeId, Offset, PartitionIndex, ProducerId, ShardId, SortedMap, TopicId,
     TopicPartition,
 };
+use metadata::SharedMap;
 use protocol::Str;
 
 use crate::summable::summable;
@@ -28,9 +29,9 @@ pub struct DataReport {
     /// The connections on which followers fetch from it.
     pub followers: Vec<FollowerConnection>,
     /// Traffic by topic. Several shards can report the same topic.
-    pub topics: Vec<TopicReport>,
-    /// Traffic of deleted and unknown topics, and of those beyond the limit.
-    pub other_topics: TopicCounters,
+    pub topics: SharedMap<TopicId, TopicReport>,
+    /// Their sum, with the traffic of deleted and unknown topics and of those beyond the limit.
+    pub all_topics: TopicCounters,
     /// Counts over all of its replicas, listed or not.
     pub replicas: ReplicaCounts,
     /// Its replicas whose logs are open.

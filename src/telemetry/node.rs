@@ -80,7 +80,7 @@ impl NodeReport {
     /// The traffic of each listed topic.
     pub fn topics(&self) -> SortedMap<&str, TopicCounters> {
         let mut topics = SortedMap::<&str, TopicCounters>::new();
-        for topic in self.data.iter().flat_map(|shard| &shard.topics) {
+        for topic in self.data.iter().flat_map(|shard| shard.topics.values()) {
             *topics.entry(&topic.name).or_default() += topic.counters;
         }
         topics
@@ -89,10 +89,7 @@ impl NodeReport {
     /// The traffic of all topics, listed or not. It never decreases.
     pub fn all_topics(&self) -> TopicCounters {
         let mut sum = TopicCounters::default();
-        for shard in &self.data {
-            sum += shard.other_topics;
-            shard.topics.iter().for_each(|topic| sum += topic.counters);
-        }
+        self.data.iter().for_each(|shard| sum += shard.all_topics);
         sum
     }
 

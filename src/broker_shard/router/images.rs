@@ -3,7 +3,7 @@
 use base::Uuid;
 use broker_replicas::context::Context;
 use broker_replicas::logs::{NewLog, StoredLog};
-use broker_replicas::throttle::{Quota, Side};
+use broker_replicas::throttle::Side;
 use broker_services::cluster::{AssignedReplica, DynamicConfig, ReplicaChange};
 use broker_services::tiering::report_unserved_topics;
 use metadata::Image;
@@ -12,7 +12,8 @@ use shard_messages::Published;
 use super::Router;
 
 impl Router {
-    pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
+    pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, old_view: Option<&Published>) {
+        let old = old_view.map(|it| &*it.image);
         let view = cx.view.expect("an image was just published");
         self.background.wake();
         self.repairs.succession.on_metadata(cx.now.mono);
@@ -42,10 +43,13 @@ impl Router {
             (None, Some(old)) if cx.setup.is_primary() => report_unserved_topics(old, &view.image),
             _ => {}
         }
-        let quota = |side| Quota::of(side, &view.image, &view.placement, cx.setup);
         self.replicas.log_manager_mut().logs_mut().set_electing(cx.now.mono, view.is_electing);
-        self.replicas.set_leader_quota(cx.now, quota(Side::Leader));
-        self.fetcher.set_quota(cx.now.mono, quota(Side::Follower));
+        if self.leader_quota.update(Side::Leader, old_view, view, cx.setup) {
+            self.replicas.set_leader_quota(cx.now, self.leader_quota.clone());
+        }
+        if self.follower_quota.update(Side::Follower, old_view, view, cx.setup) {
+            self.fetcher.set_quota(cx.now.mono, self.follower_quota.clone());
+        }
         self.assignments.on_metadata();
         self.on_placement(cx);
         self.run_when_unfenced(cx);
