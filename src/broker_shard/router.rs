@@ -418,6 +418,8 @@ impl Router {
                 Task::Cleaning if self.lifecycle.is_stopping() => {}
                 Task::Cleaning => self.replicas.log_manager_mut().start_cleaning(),
                 Task::ProducerExpiration => self.replicas.log_manager_mut().expire_producers(),
+                // Its leaderships are those of the previous process, and no follower can fetch.
+                Task::IsrShrink if !self.publisher.has_registered() => {}
                 Task::IsrShrink => self.replicas.shrink_isrs(cx),
             }
         }

@@ -46,10 +46,12 @@ impl IsrChanges {
     /// Removes lagging followers from the ISR, or repeats a change whose outcome is unknown.
     #[inline(always)]
     pub(super) fn propose(&mut self, now: Instant, log: &ManagedLog, partition: &mut Partition) {
-        if let Some(leader) = partition.followers_mut()
-            && let Some(change) = leader.propose(now, log.written_end_offset())
-        {
-            self.add(log, leader, change);
+        let Some(leader) = partition.followers_mut() else { return };
+        let is_logged = leader.has_pending_change();
+        match leader.propose(now, log.written_end_offset()) {
+            Some(change) if is_logged => self.queue(log, leader, change),
+            Some(change) => self.add(log, leader, change),
+            None => {}
         }
     }
 
@@ -63,11 +65,16 @@ impl IsrChanges {
 
     #[cold]
     fn add(&mut self, log: &ManagedLog, leader: &Leader, change: IsrChange) {
-        assert_eq!(change.leader_epoch, leader.leader_epoch(), "an ISR change of another epoch");
         let from = metadata::ids_of(leader.isr());
         let to: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();
         let action = if to.len() > from.len() { "expanding" } else { "shrinking" };
         tracing::info!(partition = %log.partition(), ?from, ?to, "{action} ISR");
+        self.queue(log, leader, change);
+    }
+
+    #[cold]
+    fn queue(&mut self, log: &ManagedLog, leader: &Leader, change: IsrChange) {
+        assert_eq!(change.leader_epoch, leader.leader_epoch(), "an ISR change of another epoch");
         self.0.insert(log.key(), change);
     }
 }

@@ -39,6 +39,32 @@ fn duplicate_broker_id_cannot_register() {
     cluster.node(1).client().create_topic("orders", 1, &[]);
 }
 
+/// The metadata still names it as the leader, because the previous process has a session.
+#[test]
+fn a_restarted_broker_proposes_no_isr_before_it_is_registered() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let settings = [
+        ("corelane.fast.fencing.enable", "false"),
+        ("corelane.demotion.mode", "off"),
+        ("broker.session.timeout.ms", "120000"),
+    ];
+    let mut cluster = Cluster::start(1, 2, &settings);
+    cluster.client().await_brokers(2);
+    cluster.client().create_assigned_topic("orders", &[&[1, 2]], &[]);
+    cluster.client().produce("orders", 0, &["first"]);
+    let broker = cluster.node(1);
+    broker.kill();
+    let impatient = "replica.lag.time.max.ms=100\nreplica.fetch.wait.max.ms=50\n\
+        initial.broker.registration.timeout.ms=1000";
+    broker.edit_properties(|text| format!("{text}\n{impatient}\n"));
+    broker.launch();
+    broker.await_exit();
+    let log = broker.log_text();
+    assert!(!log.contains("shrinking ISR"), "{log}");
+}
+
 /// Otherwise its replicas would be mistaken for those of the replacement.
 #[test]
 fn paused_broker_exits_after_its_id_is_reused() {
