@@ -10,14 +10,14 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::Token;
 use glommio::timer::Timer;
 
 use super::Wait;
 
-/// Short enough to expire before the executor would sleep.
+/// The timeout of a wait that must not sleep.
 const TIMEOUT_MIN: Duration = Duration::from_nanos(200);
 
 /// The cause of a wake-up. At most one is queued per operation.
@@ -100,9 +100,15 @@ impl Inbox {
 
 /// A timer that has expired before its first poll registers no waker.
 fn start_timer(mut timeout: Duration, context: &mut Context<'_>) -> Timer {
+    let must_not_sleep = timeout == TIMEOUT_MIN;
     loop {
         let mut timer = Timer::new(timeout);
         if Pin::new(&mut timer).poll(context).is_pending() {
+            // The executor sleeps unless the timer has expired by the time it looks.
+            let expiry = must_not_sleep.then(|| Instant::now() + timeout);
+            while expiry.is_some_and(|at| Instant::now() <= at) {
+                std::hint::spin_loop();
+            }
             return timer;
         }
         timeout = (timeout * 2).min(Duration::from_millis(1));
