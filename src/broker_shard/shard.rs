@@ -47,7 +47,7 @@ impl Shard {
         if let Event::Mesh { message: Message::Published(view), .. } = event {
             let old = self.view.replace(view);
             let (router, cx) = &mut self.split(now, effects);
-            router.on_metadata(cx, old.as_ref());
+            router.on_metadata(cx, old.as_deref());
             return router.drain(cx);
         }
         if matches!(event, Event::WakeUp) {
