@@ -6,6 +6,7 @@ mod disk_load;
 mod kafka_followers;
 mod logs;
 pub(crate) mod rounds;
+pub(crate) mod spare_cores;
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
 use commitlog::SetAsideFiles;
@@ -19,6 +20,7 @@ use crate::fetch_memory::FetchMemory;
 use crate::producer_ids::ProducerIds;
 pub use kafka_followers::KafkaFollowers;
 pub(crate) use logs::{DiskBudgets, LogBudgets, Slots};
+use spare_cores::SpareCores;
 
 /// Makes up for late timers, without a burst that would delay appends.
 const MOVE_SAVINGS: Duration = Duration::from_millis(10);
@@ -62,6 +64,8 @@ pub struct Budgets {
     pub rebalances: SharedMemory,
     /// The memory for the large decompression windows of validations and searches.
     pub(crate) windows: SharedMemory,
+    /// The shards that can validate batches for busier ones.
+    pub(crate) spare_cores: SpareCores,
     /// What clients have used of their quotas.
     pub client_usage: NodeUsage,
     /// The memory for the responses to the node's replica fetches.
@@ -115,6 +119,7 @@ impl Budgets {
             kafka_followers: KafkaFollowers::default(),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
+            spare_cores: SpareCores::new(resources.data_shards, resources.memory_bytes / 8),
             client_usage: NodeUsage::default(),
             replica_fetches: FetchMemory::new(
                 resources.config,

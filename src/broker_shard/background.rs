@@ -41,6 +41,7 @@ impl Background {
                 body: Request::Fetch(_) | Request::PartitionUpdates(_) | Request::Journal(_),
                 ..
             }
+            | Message::Request { body: Request::Validate(_) | Request::Validated, .. }
             | Message::Reply { body: Reply::Fetch(_) | Reply::Progress(_), .. } => {}
             _ => self.wake(),
         }

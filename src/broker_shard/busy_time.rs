@@ -2,6 +2,9 @@
 //!
 //! A turn serves many of them with shared system calls, so no clock can time one. They count their
 //! work instead, and the measured time is divided in proportion. All loads are shares of one core.
+//!
+//! Validations for other shards are left out. They only use spare time, so nothing should move
+//! because of them.
 
 use std::cmp::Reverse;
 
@@ -24,13 +27,15 @@ pub(crate) struct BusyTime {
     period: (Instant, Duration),
     /// The load in a period that has ended, until it is attributed.
     due: Option<f32>,
+    /// The part of the last period's busy time that was for other shards.
+    foreign_share: f32,
     was_busy: bool,
     is_saturated: bool,
     pub(crate) load: ShardLoad,
 }
 
 impl BusyTime {
-    /// Takes the core's total busy time. Returns its load since the previous call.
+    /// Takes the core's total busy time. Returns the shard's own load since the previous call.
     pub(crate) fn sample(&mut self, now: Instant, total: Duration) -> f32 {
         let since = |(at, before): (Instant, Duration)| {
             let elapsed = now.since(at).max(Duration::from_millis(1));
@@ -42,7 +47,7 @@ impl BusyTime {
             let was_busy = std::mem::replace(&mut self.was_busy, busy > IDLE_MAX);
             self.due = (was_busy || self.was_busy).then_some(busy);
         }
-        since(std::mem::replace(&mut self.sample, (now, total)))
+        since(std::mem::replace(&mut self.sample, (now, total))) * (1.0 - self.foreign_share)
     }
 
     /// Whether the core had no idle time in the last period.
@@ -59,6 +64,7 @@ impl BusyTime {
         &mut self,
         replicas: &ReplicaManager,
         mut connections: Vec<ConnectionWork>,
+        foreign_work: u64,
     ) -> BusyReport {
         let busy = self.due.take().expect("a period has ended");
         let mut partitions: Vec<(Token, u64)> = replicas.take_work().collect();
@@ -70,7 +76,9 @@ impl BusyTime {
                 .sum::<f32>()
         };
         let own: f32 = partitions.iter().map(|(_, work)| *work as f32).sum();
-        let per_work = busy / (own + sum(true) + sum(false)).max(1.0);
+        let total = (own + sum(true) + sum(false) + foreign_work as f32).max(1.0);
+        self.foreign_share = foreign_work as f32 / total;
+        let (per_work, busy) = (busy / total, busy * (1.0 - self.foreign_share));
         // A connection whose traffic is for this shard follows its partition.
         let per_partition_work = per_work * (own + sum(true)) / own.max(1.0);
         partitions.sort_unstable_by_key(|(token, work)| (Reverse(*work), *token));
@@ -91,5 +99,26 @@ impl BusyTime {
             partitions: movable.map(|(token, busy)| (log(token).key(), busy)).collect(),
             connections: connections.map(|it| (it.connection, it.work as f32 * per_work)).collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Random;
+    use broker_replicas::fixture::Fixture;
+
+    use super::*;
+
+    #[test]
+    fn work_for_other_shards_is_not_load() {
+        let replicas = ReplicaManager::new(&Fixture::new("").setup, &Random::new(1));
+        let mut time = BusyTime::default();
+        let connection = Token::NONE;
+        let own = ConnectionWork { connection, work: 1 << 10, is_local: false, can_move: true };
+        assert_eq!(time.sample(Instant::ZERO + PERIOD, PERIOD), 1.0);
+        let report = time.attribute(&replicas, vec![own], 3 << 10);
+        assert_eq!((report.busy, report.connections), (0.25, vec![(connection, 0.25)]));
+        assert_eq!(time.sample(Instant::ZERO + 2 * PERIOD, 2 * PERIOD), 0.25);
+        assert_eq!(time.attribute(&replicas, vec![own], 0).busy, 1.0);
     }
 }

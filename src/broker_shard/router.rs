@@ -203,6 +203,7 @@ impl Router {
             Event::Received { .. } | Event::Sent { .. } | Event::Mesh { .. } => {
                 time.count_request_event()
             }
+            Event::WakeUp if self.replicas.is_validating() => time.count_request_event(),
             _ => {}
         }
     }

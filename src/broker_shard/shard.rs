@@ -144,7 +144,7 @@ impl Machine for Shard {
     }
 
     fn sample_busy_time(&mut self, now: Instant, total: Duration) {
-        self.router.sample_busy_time(now, total);
+        self.router.sample_busy_time(&self.setup, now, total);
     }
 
     fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {

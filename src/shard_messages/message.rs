@@ -183,6 +183,10 @@ pub enum Request {
     PartitionUpdates(Vec<PartitionUpdate>),
     /// To an owner: cancel the delayed fetch of this closed connection. A notification.
     CancelDelayedFetch(SocketId),
+    /// A batch of a busier shard to validate. A notification.
+    Validate(Box<dyn Any + Send>),
+    /// To that shard: the validation has ended. A notification.
+    Validated,
     /// To itself: remote reads have work for the background components. A notification.
     RemoteRead,
     /// A notification.

@@ -92,6 +92,17 @@ pub struct ShardLoad {
     pub partition_moves: u64,
     /// Counts the connections that it was asked to give to a less busy shard.
     pub connection_moves: u64,
+    /// Its batches that other shards were asked to validate.
+    pub delegations: Delegations,
+}
+
+/// Counts the batches that a shard has given to others for validation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delegations {
+    /// Those whose result it has used.
+    pub completed: u64,
+    /// Those that it has taken back from a shard that made no progress.
+    pub timed_out: u64,
 }
 
 /// A partition's estimated part of its shard's busy time.

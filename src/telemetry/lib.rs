@@ -23,9 +23,9 @@ mod traffic;
 pub use balancer::{BalancerReport, MoveReport};
 pub use data::{
     BrokerState, BusyPartition, CommittedOffset, CoordinatorCounts, DataReport, DeadLetterCounts,
-    DiskWork, FollowerConnection, GroupCounters, GroupReport, Groups, LedSharePartition,
-    LogDirReport, OpenTransaction, PartitionReport, ReplicaCounts, ShardLoad, ShareOffset,
-    ShareOffsets, SharePartitionsReport, ShareStateCounts, TopicCounters, TopicReport,
+    Delegations, DiskWork, FollowerConnection, GroupCounters, GroupReport, Groups,
+    LedSharePartition, LogDirReport, OpenTransaction, PartitionReport, ReplicaCounts, ShardLoad,
+    ShareOffset, ShareOffsets, SharePartitionsReport, ShareStateCounts, TopicCounters, TopicReport,
     Transactions,
 };
 pub use latency::Latency;

@@ -11,6 +11,7 @@ use records::{BatchHeader, Decoders};
 use shard_messages::{AppendPartition, Appended, PartitionKey};
 
 use super::acks::{Slot, Waiter};
+use super::delegation::{Delegator, Jobs, Verdict, Worker};
 use super::guards::{VerificationGuard, Writer};
 use super::partition::Partition;
 use super::partitions::Partitions;
@@ -67,6 +68,8 @@ pub(super) struct LeaderAppender {
     /// Decompressed bytes that arriving requests may still use in this turn.
     budget: usize,
     decoders: Decoders,
+    pub(super) delegator: Delegator,
+    pub(super) worker: Worker,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +79,7 @@ struct Queue {
     validation: Option<Box<Validation>>,
     /// The memory for its window, if that is large.
     window: Option<Loan>,
+    jobs: Jobs,
 }
 
 impl LeaderAppender {
@@ -88,6 +92,8 @@ impl LeaderAppender {
             windows: setup.budgets.windows.waiter(),
             budget: BYTES_PER_TURN,
             decoders: Decoders::default(),
+            delegator: Delegator::new(setup.tuning),
+            worker: Worker::default(),
         }
     }
 
@@ -111,6 +117,15 @@ impl LeaderAppender {
         } else if logs.write_back().blocks_producers(log.directory()) || is_congested(log) {
             self.enqueue(token, batch);
             logs.wait_for_disk(token);
+        } else if self.delegator.has_workers()
+            && self.delegator.wants(
+                (log.config(), &partitions[token]),
+                &batch.part.records,
+                self.budget,
+            )
+        {
+            self.enqueue(token, batch);
+            self.delegator.resume_by(now.mono, token, now.mono);
         } else {
             let (budget, decoders) = (&mut self.budget, &mut self.decoders);
             match try_append(
@@ -149,7 +164,8 @@ impl LeaderAppender {
     /// Keeps a partition's queue but stops working on it until [`Self::resume`].
     pub(super) fn suspend(&mut self, logs: &mut LogSet, token: Token) {
         if let Some(queue) = self.queues.get_mut(&token) {
-            (queue.validation, queue.window) = (None, None);
+            (queue.validation, queue.window, queue.jobs) = (None, None, Jobs::default());
+            self.delegator.forget(token);
             self.lacking_windows.retain(|(other, _)| *other != token);
             if self.lacking_windows.is_empty() {
                 self.windows.cancel();
@@ -187,12 +203,15 @@ impl LeaderAppender {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.validating.is_empty()
+        !self.validating.is_empty() || self.worker.has_work()
     }
 
     #[inline]
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.windows.retry_at()
+        if self.queues.is_empty() {
+            return None;
+        }
+        Instant::earliest([self.windows.retry_at(), self.delegator.next_timer()])
     }
 
     #[cfg(test)]
@@ -209,6 +228,10 @@ impl LeaderAppender {
         partitions: &mut Partitions,
         purgatory: &mut ProducePurgatory,
     ) {
+        self.worker.run(cx, &mut self.decoders);
+        for token in self.delegator.take_waiting(cx.now.mono) {
+            self.resume(cx, logs, partitions, purgatory, token);
+        }
         logs.resume_blocked(|logs, token| self.resume(cx, logs, partitions, purgatory, token));
         if !self.sealing.is_empty() {
             let sealed = self.sealing.iter().filter(|token| !logs[**token].has_seal_backlog());
@@ -259,7 +282,7 @@ impl LeaderAppender {
         let granted = *budget;
         while let Some(batch) = queue.batches.front() {
             // A batch that comes to wait for the disk returns its window.
-            let (log, started, window) =
+            let (log, mut started, window) =
                 (&logs[token], queue.validation.take(), queue.window.take());
             if started.is_none() {
                 if is_contended && *budget < granted {
@@ -274,6 +297,26 @@ impl LeaderAppender {
                     return Slice::Finished;
                 }
             }
+            if self.delegator.has_workers() {
+                if started.is_some() || window.is_some() {
+                    queue.jobs.skip_first();
+                }
+                let records = queue.batches.iter().map(|it| &it.part.records);
+                self.delegator.offer(
+                    cx,
+                    (log.config(), &partitions[token]),
+                    records,
+                    &mut queue.jobs,
+                );
+            }
+            let partition = &mut partitions[token];
+            if started.is_none() && refusal(cx.now, partition, log, &batch.part).is_none() {
+                match self.delegator.poll(cx, token, (log.config(), partition), &mut queue.jobs) {
+                    Verdict::Pending => return Slice::Finished,
+                    Verdict::Accepted(validation) => started = Some(validation),
+                    Verdict::Local => {}
+                }
+            }
             let (rejections, decoders) = (purgatory.rejections(), &mut self.decoders);
             match try_append(
                 cx.now, logs, partitions, rejections, token, batch, started, budget, decoders,
@@ -281,23 +324,22 @@ impl LeaderAppender {
                 Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
                     let bytes = validation.large_window_bytes();
-                    queue.window = window.filter(|it| it.amount() >= bytes);
-                    if bytes > 0 && queue.window.is_none() {
-                        queue.window = self.windows.memory().try_borrow(bytes);
-                        if queue.window.is_none() {
-                            // The validation frees its memory, and starts again with the loan.
-                            self.lacking_windows.push_back((token, bytes));
-                            return Slice::Finished;
-                        }
+                    queue.window = window;
+                    if !validation.borrow_window(&mut queue.window, self.windows.memory()) {
+                        // The validation frees its memory, and starts again with the loan.
+                        self.lacking_windows.push_back((token, bytes));
+                        return Slice::Finished;
                     }
                     queue.validation = Some(validation);
                     return Slice::Suspended;
                 }
             }
             queue.batches.pop_front();
+            queue.jobs.pop();
             logs.count_dirty_bytes(token);
         }
         self.queues.remove(&token);
+        self.delegator.forget(token);
         Slice::Finished
     }
 }
@@ -317,17 +359,13 @@ fn try_append(
     let is_full = logs.space(logs[token].directory()).is_full();
     let (log, partition) = (&mut logs[token], &partitions[token]);
     let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
+    if started.is_none()
+        && let Some(refusal) = refusal(now, partition, log, part)
+    {
+        return Ok(PartState::Done(refusal));
+    }
     let mut validation = match started {
         Some(validation) => *validation,
-        None if now.mono < partition.watch.abandoned_until => {
-            return Ok(PartState::Done(Appended::rejected(
-                ErrorCode::NOT_LEADER_OR_FOLLOWER,
-                None,
-            )));
-        }
-        None if part.needs_all && partition.is_under_min_isr(log) => {
-            return Ok(PartState::Done(not_enough_replicas(partition, log)));
-        }
         None => match Validation::start(log.config(), now, &part.records) {
             Ok(validation) => validation,
             Err(error) => return invalid(error),
@@ -338,6 +376,9 @@ fn try_append(
         Ok(None) => return Err(Box::new(validation)),
         Err(error) => return invalid(error),
     };
+    if validation.work() > 0 {
+        partitions[token].count_validation(part.records.len(), validation.work(), true);
+    }
     let header = validation.batch().header();
     let writer = is_transactional(header).then(|| Writer::of(token, header));
     let verify = |writer| partitions.guards().check(log, writer, header.base_sequence, *guard);
@@ -370,6 +411,20 @@ fn try_append(
     let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
     logs.schedule_flush(token);
     Ok(state)
+}
+
+/// Why the partition does not take a batch now, whatever its content.
+#[inline(always)]
+fn refusal(
+    now: Now,
+    partition: &Partition,
+    log: &ManagedLog,
+    part: &AppendPartition,
+) -> Option<Appended> {
+    if now.mono < partition.watch.abandoned_until {
+        return Some(Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None));
+    }
+    (part.needs_all && partition.is_under_min_isr(log)).then(|| not_enough_replicas(partition, log))
 }
 
 /// Refuses a batch behind a refused one, unless the log knows that it is in sequence.

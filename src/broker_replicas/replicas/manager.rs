@@ -1,6 +1,7 @@
 //! Routes requests, metadata changes and log updates to the components that handle them.
 
 mod coordinator_logs;
+mod delegating;
 mod following;
 mod leading;
 mod remote_reads;
@@ -136,7 +137,9 @@ impl ReplicaManager {
                 self.storage.on_journal_notice(cx, directory);
                 self.apply_log_updates(cx);
             }
-            Request::RemoteRead => {}
+            Request::Validate(assignment) => self.appender.worker.add(assignment),
+            // These only cause a turn.
+            Request::RemoteRead | Request::Validated => {}
             other => base::unexpected(&other),
         }
     }

@@ -9,6 +9,7 @@ mod append_backlog;
 mod census;
 mod coordinator_feed;
 mod deferred;
+mod delegation;
 mod diversion;
 mod expiry;
 mod fetch_purgatory;

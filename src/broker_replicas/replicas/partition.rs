@@ -11,6 +11,7 @@ use shard_messages::{Appended, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
+use super::validation::{ValidationCost, core_work};
 use crate::context::Context;
 use crate::logs::ManagedLog;
 use crate::topics::is_internal;
@@ -44,6 +45,7 @@ pub(super) struct Partition {
     activity: Activity,
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
+    validation_cost: ValidationCost,
 }
 
 /// What a health check leaves for the next one, and for the writes until then.
@@ -83,6 +85,7 @@ impl Default for Partition {
             skips_epoch_checks: false,
             acks: Acks::default(),
             watch: Watch::default(),
+            validation_cost: ValidationCost::default(),
             activity: Activity::default(),
             work: Cell::new(0),
         }
@@ -294,6 +297,18 @@ impl Partition {
     #[inline]
     pub(super) fn count_work(&self, bytes: usize) {
         self.work.set(self.work.get().wrapping_add(CALL_WORK + bytes as u64));
+    }
+
+    /// Counts the validation of a batch of this size. Only a local one is load on this shard.
+    pub(super) fn count_validation(&mut self, bytes: usize, work: usize, is_local: bool) {
+        self.validation_cost.add(bytes, work);
+        if is_local {
+            self.work.set(self.work.get().wrapping_add(core_work(work) as u64));
+        }
+    }
+
+    pub(super) fn validation_cost(&self) -> ValidationCost {
+        self.validation_cost
     }
 
     #[cold]

@@ -1,12 +1,12 @@
 //! Validation of a produced batch (`LogValidator`). One megabyte can decompress to gigabytes, so
 //! a validation can be suspended when its budget runs out.
 
-use base::{Now, TopicPartition};
+use base::{Loan, Now, SharedMemory, TopicPartition};
 use bytes::Bytes;
 use protocol::ErrorCode;
 use records::{
-    Batch, BatchError, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp, Rebuild,
-    RecordsCheck, TimestampType,
+    Batch, BatchError, BatchHeader, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp,
+    Rebuild, RecordsCheck, TimestampType,
 };
 use shard_messages::{AppendErrorDetails, Appended};
 
@@ -14,11 +14,16 @@ use crate::logs::PartitionConfig;
 
 /// The cost of compressing a byte, relative to validating it.
 const REBUILD_COST: usize = 8;
+/// The cost of validating a decompressed byte, relative to appending one.
+const DECOMPRESSION_COST: usize = 2;
+/// The weight that a [`ValidationCost`] leaves to the earlier batches.
+const COST_DECAY: f32 = 0.75;
 
 #[derive(Debug)]
 pub(super) struct Validation {
     batch: Batch,
     stage: Stage,
+    work: usize,
 }
 
 #[derive(Debug)]
@@ -29,6 +34,27 @@ enum Stage {
     Records(Box<RecordsCheck>),
     /// The batch is being rebuilt with contiguous offsets or the topic's codec.
     Rebuild(Box<Rebuild>, MaxTimestamp),
+    /// Another validation has accepted the batch.
+    Accepted(MaxTimestamp),
+}
+
+/// The sizes of a partition's recent batches and their [work](Validation::work). Most codecs do not
+/// declare a decompressed size, so this predicts it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ValidationCost {
+    bytes: f32,
+    work: f32,
+}
+
+impl ValidationCost {
+    pub(super) fn add(&mut self, bytes: usize, work: usize) {
+        self.bytes = self.bytes * COST_DECAY + bytes as f32;
+        self.work = self.work * COST_DECAY + work as f32;
+    }
+
+    pub(super) fn estimate(self, bytes: usize) -> usize {
+        (bytes as f32 * self.work / self.bytes.max(1.0)) as usize
+    }
 }
 
 impl Validation {
@@ -42,7 +68,12 @@ impl Validation {
         // The handler rejects Zstandard below Produce version 7.
         let batch = records::single_batch(records, true)?;
         batch.check_produced(&config.produce(now.wall_ms))?;
-        Ok(Self { batch, stage: Stage::Started })
+        Ok(Self { batch, stage: Stage::Started, work: 0 })
+    }
+
+    /// The result of another validation, which [`Self::advance`] returns without a budget.
+    pub(super) fn accepted(batch: Batch, max_timestamp: MaxTimestamp) -> Self {
+        Self { batch, stage: Stage::Accepted(max_timestamp), work: 0 }
     }
 
     /// Processes up to `budget` decompressed bytes and deducts them. Uncompressed batches that need
@@ -71,13 +102,29 @@ impl Validation {
         &self.batch
     }
 
+    /// The bytes that it has decompressed, plus a multiple of those that it has rebuilt.
+    pub(super) fn work(&self) -> usize {
+        self.work
+    }
+
     /// What it must borrow from the node to continue in a later turn.
     pub(super) fn large_window_bytes(&self) -> usize {
         match &self.stage {
-            Stage::Started => 0,
+            Stage::Started | Stage::Accepted(_) => 0,
             Stage::Records(records) => records.large_window_bytes(),
             Stage::Rebuild(rebuild, _) => rebuild.large_window_bytes(),
         }
+    }
+
+    /// Makes `loan` cover that amount. Returns false if `memory` lacks the room.
+    pub(super) fn borrow_window(&self, loan: &mut Option<Loan>, memory: &SharedMemory) -> bool {
+        let bytes = self.large_window_bytes();
+        if loan.as_ref().map_or(0, Loan::amount) >= bytes {
+            return true;
+        }
+        drop(loan.take());
+        *loan = memory.try_borrow(bytes);
+        loan.is_some()
     }
 
     /// Whether it holds a decompression window.
@@ -94,6 +141,9 @@ impl Validation {
         budget: &mut usize,
         decoders: &mut Decoders,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
+        if let Stage::Accepted(max_timestamp) = self.stage {
+            return Ok(Some(at_append(max_timestamp, now)));
+        }
         if !matches!(self.stage, Stage::Rebuild(..)) {
             if *budget == 0 {
                 return Ok(None);
@@ -104,7 +154,7 @@ impl Validation {
             };
             let before = records.plain_bytes();
             let checked = records.advance(*budget);
-            spend(budget, records.plain_bytes() - before);
+            self.work += spend(budget, records.plain_bytes() - before);
             let Some(checked) = checked.transpose() else {
                 self.stage = Stage::Records(Box::new(records));
                 return Ok(None);
@@ -121,7 +171,7 @@ impl Validation {
         };
         let before = rebuild.plain_bytes();
         let is_done = rebuild.advance(*budget / REBUILD_COST);
-        spend(budget, (rebuild.plain_bytes() - before) * REBUILD_COST as u64);
+        self.work += spend(budget, (rebuild.plain_bytes() - before) * REBUILD_COST as u64);
         if !is_done? {
             return Ok(None);
         }
@@ -136,12 +186,7 @@ impl Validation {
 
     /// Whether a valid batch is appended as it was received.
     fn is_unchanged(&self, config: &PartitionConfig, checked: &CheckedRecords) -> bool {
-        checked.offsets_contiguous && self.target_compression(config).is_none()
-    }
-
-    /// The topic's compression, if it differs from the batch's.
-    fn target_compression(&self, config: &PartitionConfig) -> Option<Compression> {
-        config.compression.filter(|wanted| self.batch.header().codec() != Ok(wanted.codec()))
+        checked.offsets_contiguous && target_compression(config, self.batch.header()).is_none()
     }
 
     fn rebuild(
@@ -150,13 +195,27 @@ impl Validation {
         now: Now,
         checked: &CheckedRecords,
     ) -> Result<(), BatchError> {
-        let compression = self.target_compression(config);
+        let compression = target_compression(config, self.batch.header());
         let compression =
             compression.unwrap_or(self.batch.header().codec().unwrap_or(Codec::None).into());
         let rebuild = Rebuild::new(&self.batch, compression, config.batch_bytes_max)?;
         self.stage = Stage::Rebuild(Box::new(rebuild), max_timestamp(config, now, checked));
         Ok(())
     }
+}
+
+/// The topic's compression, if it differs from the batch's.
+#[inline]
+pub(super) fn target_compression(
+    config: &PartitionConfig,
+    header: &BatchHeader,
+) -> Option<Compression> {
+    config.compression.filter(|wanted| header.codec() != Ok(wanted.codec()))
+}
+
+/// Converts [`Validation::work`] to the unit in which a shard divides its busy time.
+pub(super) fn core_work(work: usize) -> usize {
+    work * DECOMPRESSION_COST
 }
 
 /// The Produce result of an invalid batch.
@@ -180,8 +239,18 @@ fn max_timestamp(config: &PartitionConfig, now: Now, checked: &CheckedRecords) -
     }
 }
 
-fn spend(budget: &mut usize, bytes: u64) {
-    *budget = budget.saturating_sub(usize::try_from(bytes).unwrap_or(usize::MAX));
+/// Batches are validated in any order, but their append times must follow their offsets.
+fn at_append(max_timestamp: MaxTimestamp, now: Now) -> MaxTimestamp {
+    match max_timestamp {
+        MaxTimestamp::LogAppendTime(_) => MaxTimestamp::LogAppendTime(now.wall_ms),
+        other => other,
+    }
+}
+
+fn spend(budget: &mut usize, bytes: u64) -> usize {
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    *budget = budget.saturating_sub(bytes);
+    bytes
 }
 
 #[cfg(test)]

@@ -20,8 +20,10 @@ struct Moving {
 /// Load.
 impl Router {
     /// Takes the core's total busy time.
-    pub(crate) fn sample_busy_time(&mut self, now: Instant, total: Duration) {
-        self.handlers.set_busy(self.busy_time.sample(now, total));
+    pub(crate) fn sample_busy_time(&mut self, setup: &Setup, now: Instant, total: Duration) {
+        let busy = self.busy_time.sample(now, total);
+        self.handlers.set_busy(self.replicas.sample_load(setup, now, busy));
+        self.busy_time.load.delegations = self.replicas.delegations();
         if self.busy_time.is_due() {
             self.background.wake();
         }
@@ -29,7 +31,8 @@ impl Router {
 
     pub(super) fn report_busy_time(&mut self, cx: &mut Context<'_>) {
         let connections = self.handlers.take_work(cx.now.mono);
-        let report = self.busy_time.attribute(&self.replicas, connections);
+        let foreign_work = self.replicas.take_foreign_work();
+        let report = self.busy_time.attribute(&self.replicas, connections, foreign_work);
         if cx.setup.data_shards > 1 && cx.setup.config.simple.corelane_shard_balancing_enable {
             cx.notify_move(Setup::PRIMARY, MoveNotice::Busy(report));
         }

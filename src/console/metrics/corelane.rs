@@ -138,6 +138,11 @@ fn shard_loads(out: &mut Exposition, sample: &Sample) {
     out.family("corelane_shard_partition_moves_total", help, each(|it| it.partition_moves));
     let help = "Connections that were asked to leave the shard because of its load.";
     out.family("corelane_shard_connection_moves_total", help, each(|it| it.connection_moves));
+    let help = "Batches of the shard that other shards have validated.";
+    out.family("corelane_shard_delegations_total", help, each(|it| it.delegations.completed));
+    let help = "Batches that the shard has taken back from a shard that did not validate them.";
+    let timeouts = each(|it| it.delegations.timed_out);
+    out.family("corelane_shard_delegation_timeouts_total", help, timeouts);
 }
 
 fn followers(out: &mut Exposition, sample: &Sample) {

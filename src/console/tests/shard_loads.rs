@@ -1,6 +1,6 @@
 //! The load of each shard, its busiest partitions and its moves.
 
-use telemetry::{BusyPartition, DiskWork, ShardLoad};
+use telemetry::{BusyPartition, Delegations, DiskWork, ShardLoad};
 
 use super::*;
 
@@ -9,7 +9,9 @@ fn loaded(seconds: u32) -> Sample {
     let mut sample = sample(seconds, |_| {});
     let hottest = [(2, 0.5), (0, 0.125)];
     let hottest = hottest.map(|(index, busy)| BusyPartition { name: replica(index).name, busy });
-    let load = ShardLoad { hottest: hottest.into(), partition_moves: 3, connection_moves: 5 };
+    let delegations = Delegations { completed: 9, timed_out: 2 };
+    let load =
+        ShardLoad { hottest: hottest.into(), partition_moves: 3, connection_moves: 5, delegations };
     let report = DataReport { shard: ShardId(1), load, ..DataReport::clone(&sample.node.data[0]) };
     sample.node.data.push(Arc::new(report));
     sample.report_ages.push(Duration::ZERO);
@@ -38,6 +40,8 @@ fn the_metrics_name_the_busiest_partitions_and_count_the_moves_of_each_shard() {
             r#"corelane_shard_partition_moves_total{shard="1"} 3"#,
             r#"corelane_shard_connection_moves_total{shard="0"} 0"#,
             r#"corelane_shard_connection_moves_total{shard="1"} 5"#,
+            r#"corelane_shard_delegations_total{shard="1"} 9"#,
+            r#"corelane_shard_delegation_timeouts_total{shard="1"} 2"#,
         ],
     );
 }

@@ -10,7 +10,7 @@ use protocol::{
 use records::{BatchBuilder, Compression, NewRecord};
 use shard_messages::{PartitionKey, Placement};
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
-use sim::scripted::{Cluster, Entity, batches};
+use sim::scripted::{Cluster, Entity, batches, produce_request};
 use sim_driver::{Delay, FaultPlan, StoreFaults};
 use telemetry::NodeReport;
 
@@ -270,6 +270,58 @@ fn a_partition_leaves_a_busy_coordinator_and_the_reports_show_why() {
     assert_eq!(hottest(target), [format!("t-{index}")]);
     assert!((0.1..0.5).contains(&load(shard).hottest[0].busy), "{:?}", load(shard));
     assert_eq!([shard, target].map(|it| load(it).partition_moves), [0, 1]);
+}
+
+// Tests configs (broker): corelane.shard.balancing.enable
+#[test]
+fn other_shards_validate_the_batches_of_one_producer_in_order_despite_stalls_and_moves() {
+    let requests = [60_000, 300_000, 10, 150_000, 60_000].map(|bytes| {
+        let mut builder = BatchBuilder::new(Offset(0), Compression::Snappy);
+        builder.append(&NewRecord { value: Some(&vec![7; bytes]), ..NewRecord::default() });
+        produce_request("t", -1, &builder.build())
+    });
+    for is_enabled in [true, false] {
+        // Only nodes with an odd number publish reports.
+        let broker = NodeSpec { data_shards: 8, cores: 9, ..NodeSpec::new(true, false) };
+        let specs = [NodeSpec::new(false, true), broker];
+        // A proposal needs a step of the quorum shard.
+        let settings = [
+            ("corelane.shard.balancing.enable", is_enabled.to_string()),
+            ("metadata.max.idle.interval.ms", "100".to_owned()),
+        ];
+        let nodes = [0, 1].map(|it| {
+            RealNode::new(&specs, it, &[FIRST_DIRECTORY], settings.clone())
+                .with_shard_moves(Some(Duration::from_millis(600)))
+        });
+        let placement = nodes[1].watch_placement();
+        let mut cluster = Cluster::of(nodes);
+        cluster.start_all(1);
+        cluster.create_topic("t", &[1], &[]);
+        cluster.world().set_faults(FaultPlan {
+            turn: Delay::us(500, 3_000),
+            mesh_delay: Delay::us(1, 1_000),
+            core_stall: Delay::us(20_000, 40_000),
+            core_stalls_per_million: 20_000,
+            ..FaultPlan::fault_free()
+        });
+        let producer = cluster.connect(1);
+        for round in 0.. {
+            let pipeline = requests.each_ref().map(|it| cluster.send(producer, VERSION, it));
+            for (offset, pending) in (round * 5..).zip(pipeline) {
+                assert_eq!(offset_of(cluster.receive(pending)), offset);
+            }
+            let node = NodeReport::new(cluster.world().reports(1));
+            let counts = Vec::from_iter(node.data.iter().map(|it| it.load.delegations));
+            let owners = counts.iter().filter(|it| it.completed > 0).count();
+            let completed: u64 = counts.iter().map(|it| it.completed).sum();
+            let has_timeouts = counts.iter().any(|it| it.timed_out > 0);
+            assert!(is_enabled || completed == 0, "{counts:?}");
+            if round >= 300 && (!is_enabled || (completed > 200 && owners > 1 && has_timeouts)) {
+                break;
+            }
+            assert!(round < 5_000, "{counts:?} after {} moves", moves(&placement()));
+        }
+    }
 }
 
 /// A node that moves its partitions often, with a slow store and the tiered topic `t`.

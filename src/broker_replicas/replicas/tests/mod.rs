@@ -1,5 +1,6 @@
 //! Tests of the components together, through the replica manager.
 
+mod delegation;
 mod flushes;
 mod remote;
 mod sessions;

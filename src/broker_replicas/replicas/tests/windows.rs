@@ -9,7 +9,7 @@ const LARGE: Compression = Compression::Zstd { level: 17 };
 const WINDOW_BYTES: usize = 8 << 20;
 
 /// Only its last record has [`LAST_TIMESTAMP`].
-fn compressed(plain_bytes: usize) -> Bytes {
+pub(super) fn compressed(plain_bytes: usize) -> Bytes {
     let (mut builder, value) = (BatchBuilder::new(Offset(0), LARGE), vec![0; plain_bytes / 128]);
     for index in 1..=128 {
         let timestamp = LAST_TIMESTAMP - i64::from(index < 128);
