@@ -42,6 +42,8 @@ pub struct Resources<'a> {
     /// The static configuration.
     pub config: &'a BrokerConfig,
     pub data_shards: u16,
+    /// The cores on which they run.
+    pub data_cores: usize,
     /// The memory for requests and responses on the broker's listeners.
     pub memory_bytes: usize,
     pub log_directories: usize,
@@ -119,7 +121,11 @@ impl Budgets {
             kafka_followers: KafkaFollowers::default(),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
-            spare_cores: SpareCores::new(resources.data_shards, resources.memory_bytes / 8),
+            spare_cores: SpareCores::new(
+                resources.data_shards,
+                resources.data_cores,
+                resources.memory_bytes / 8,
+            ),
             client_usage: NodeUsage::default(),
             replica_fetches: FetchMemory::new(
                 resources.config,

@@ -187,6 +187,7 @@ fn setup(settings: &str) -> Setup {
     let budgets = Budgets::new(Resources {
         config: &config,
         data_shards: 2,
+        data_cores: 2,
         memory_bytes: 256 << 20,
         log_directories: 2,
         dirty_bytes_max: 256 << 20,

@@ -43,6 +43,8 @@ pub struct NodePlan {
     pub controller_listeners: Arc<[ListenerSetup]>,
     /// The number of data shards; 0 without the broker role.
     pub data_shards: u16,
+    /// The number of cores on which they run.
+    pub data_cores: usize,
     /// The memory budget for requests and responses, over all listeners. Any value makes progress.
     pub memory_bytes: usize,
     /// The connections of the broker's listeners that the open file limit has room for.
@@ -99,6 +101,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     let budgets = Arc::new(Budgets::new(Resources {
         config: &plan.config,
         data_shards: plan.data_shards,
+        data_cores: plan.data_cores,
         memory_bytes: plan.memory_bytes - controller_memory_bytes(plan),
         log_directories: plan.log_directories.len(),
         dirty_bytes_max: plan.dirty_bytes_max,

@@ -67,6 +67,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
     let plan = NodePlan {
         data_shards: u16::try_from(layout.data.len())
             .map_err(|_| "corelane.cores: more than 65,535 cores".to_owned())?,
+        data_cores: base::SortedSet::from_iter(&layout.data).len(),
         memory_bytes: memory::budget_bytes(&config.simple, layout.data.len()),
         connections_max: Some(descriptors.broker_connections),
         controller_connections_max: Some(descriptors.controller_connections),

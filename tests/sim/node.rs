@@ -253,6 +253,7 @@ impl Node for RealNode {
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),
             dirty_bytes_max: self.limits.dirty_bytes_max,
+            data_cores: self.cores.min(self.data_shards.into()),
             metadata_directory: log_directories[0].path.clone(),
             metadata_directory_id: log_directories[0].id,
             log_directories,

@@ -13,6 +13,8 @@ const LOAD_LIFETIME: Duration = io_api::BUSY_SAMPLE_INTERVAL.saturating_mul(3);
 #[derive(Debug)]
 pub(crate) struct SpareCores {
     cores: Box<[Core]>,
+    /// The workers that one owner uses at a time. More would only compete for the same cores.
+    pub(crate) workers_max: usize,
     /// The memory for rebuilt batches that wait for their owners. They can be far larger than the
     /// requests, which are all that the request budget covers.
     pub(crate) rebuilt: SharedMemory,
@@ -27,14 +29,15 @@ struct Core {
 }
 
 impl SpareCores {
-    pub(crate) fn new(data_shards: u16, rebuilt_bytes_max: usize) -> Self {
+    pub(crate) fn new(data_shards: u16, data_cores: usize, rebuilt_bytes_max: usize) -> Self {
         let core = |_| Core {
             load_bits: 0.into(),
             expires_at_nanos: 0.into(),
             slots: SharedMemory::new(JOBS_MAX),
         };
         let rebuilt = SharedMemory::new(rebuilt_bytes_max);
-        Self { cores: (0..data_shards).map(core).collect(), rebuilt }
+        let workers_max = data_cores.saturating_sub(1);
+        Self { cores: (0..data_shards).map(core).collect(), workers_max, rebuilt }
     }
 
     /// `load` is the share of a core that the shard's own partitions and connections need.

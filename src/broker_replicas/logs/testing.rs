@@ -61,6 +61,7 @@ impl TestShard {
         let budgets = Budgets::new(Resources {
             config: &config,
             data_shards: 1,
+            data_cores: 1,
             memory_bytes: 128 << 20,
             log_directories: 2,
             dirty_bytes_max: DIRTY_BYTES_MAX,

@@ -38,6 +38,8 @@ const ZSTD_LEVEL_MAX: i32 = 9;
 pub(crate) struct Delegator {
     /// The shards that may get batches, least recently used first. Empty unless this one is busy.
     workers: VecDeque<ShardId>,
+    /// The worker that has got the latest batch.
+    latest: Option<ShardId>,
     excluded_until: SortedMap<ShardId, Instant>,
     /// The partitions whose queues are to be resumed in the next turn, and its latest time.
     waiting: SortedSet<Token>,
@@ -82,6 +84,7 @@ impl Delegator {
     pub(crate) fn new(tuning: Tuning) -> Self {
         Self {
             workers: VecDeque::new(),
+            latest: None,
             excluded_until: SortedMap::new(),
             waiting: SortedSet::new(),
             resume_at: None,
@@ -103,13 +106,15 @@ impl Delegator {
         cores.publish(now, setup.shard, load);
         self.workers.clear();
         let limit = WORKER_LOAD_MAX.min(load - LOAD_GAP_MIN.get(self.tuning) as f32 / 1e6);
-        if limit > 0.0 && setup.config.simple.corelane_shard_balancing_enable {
+        let is_enabled = setup.config.simple.corelane_shard_balancing_enable;
+        if limit > 0.0 && is_enabled && cores.workers_max > 0 {
             let is_allowed =
                 |shard: &ShardId| self.excluded_until.get(shard).is_none_or(|until| *until <= now);
             let idle = cores.loads(now).filter(|(_, load)| *load < limit).map(|(shard, _)| shard);
             self.workers.extend(idle.filter(is_allowed));
-            // Each owner begins with another worker.
-            self.workers.rotate_left(self.workers.partition_point(|it| *it < setup.shard));
+            // Each owner begins with another worker, and then continues its round.
+            let latest = self.latest.unwrap_or(setup.shard);
+            self.workers.rotate_left(self.workers.partition_point(|it| *it <= latest));
         }
         load
     }
@@ -248,16 +253,19 @@ impl Delegator {
         is_suitable.then_some(work)
     }
 
-    /// The shard with the fewest jobs. The owner loses a tie.
+    /// The shard with the fewest jobs. The owner loses a tie. If there are more workers than cores,
+    /// only the first ones count, and one core stays free for requests.
     fn choose_worker(&mut self, setup: &Setup) -> Option<(ShardId, Loan)> {
         let cores = &setup.budgets.spare_cores;
-        let counts = || self.workers.iter().map(|it| cores.slots(*it).used()).enumerate();
+        let active = self.workers.len().min(cores.workers_max);
+        let counts = || self.workers.range(..active).map(|it| cores.slots(*it).used()).enumerate();
         let (index, fewest) =
             counts().find(|it| it.1 == 0).or_else(|| counts().min_by_key(|it| it.1))?;
         let mut worker = setup.shard;
-        if cores.slots(worker).used() >= fewest.min(OWN_JOBS_MAX) {
+        if active < self.workers.len() || cores.slots(worker).used() >= fewest.min(OWN_JOBS_MAX) {
             worker = self.workers.remove(index)?;
-            self.workers.push_back(worker);
+            self.workers.insert(active - 1, worker);
+            self.latest = Some(worker);
         }
         Some((worker, cores.slots(worker).try_borrow(1)?))
     }

@@ -28,9 +28,13 @@ struct Node {
 
 impl Node {
     fn new(workers: u16, configs: &[(&str, &str)]) -> Self {
+        Self::on_cores(usize::from(workers) + 1, workers, configs)
+    }
+
+    fn on_cores(cores: usize, workers: u16, configs: &[(&str, &str)]) -> Self {
         let mut setup = TestShard::new().setup;
         Arc::get_mut(&mut setup.budgets).unwrap().spare_cores =
-            SpareCores::new(workers + 1, 8 << 20);
+            SpareCores::new(workers + 1, cores, 8 << 20);
         let fixture = |id| {
             let mut shard = TestShard::new();
             shard.mail = Mail::new(ShardId(id));
@@ -336,5 +340,17 @@ fn a_validation_counts_as_work_of_the_shard_that_runs_it() {
         node.produce(vec![packed(LARGE); batches]);
         node.finish(1);
         assert_eq!(is_charged(&mut node), expected);
+    }
+}
+
+#[test]
+fn shards_that_share_cores_take_turns_as_workers() {
+    for (cores, expected) in [(1, &[][..]), (2, &[1, 1, 2, 2]), (3, &[1, 2, 3, 4])] {
+        let mut node = Node::on_cores(cores, 5, &[]);
+        for _ in 0..2 {
+            node.produce(vec![packed(LARGE); 2]);
+            node.sample(1.0);
+        }
+        assert_eq!(node.sent, expected);
     }
 }

@@ -651,6 +651,7 @@ fn setup(
     let budgets = broker_shard::Budgets::new(broker_shard::Resources {
         config: &config,
         data_shards,
+        data_cores: data_shards.into(),
         memory_bytes: usize::from(data_shards) * (128 << 20),
         log_directories: directories.len(),
         dirty_bytes_max: 64 << 20,

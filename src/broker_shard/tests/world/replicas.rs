@@ -493,6 +493,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
     let budgets = broker_shard::Budgets::new(broker_shard::Resources {
         config: &config,
         data_shards: 1,
+        data_cores: 1,
         memory_bytes,
         log_directories: 1,
         dirty_bytes_max: 256 << 20,
