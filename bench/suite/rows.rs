@@ -124,7 +124,7 @@ pub(super) const ROWS: &[Row] = &[
     .needs((WIDE_PEAK, CORELANE_RETENTION)),
     alone("RF 3, one Produce request: leader's instructions", COUNT_PRODUCE, COUNTED)
         .named("leader-instructions")
-        .goal(AtMost(30_000.0)),
+        .goal(AtMost(28_000.0)),
     alone("RF 3, one Produce request: follower's instructions", FOLLOWER_INSTRUCTIONS, COUNTED)
         .named("follower-instructions")
         .goal(AtMost(12_000.0)),

@@ -269,7 +269,9 @@ impl Producer {
     }
 
     fn encode(&self, id: BatchId, batch: Batch, timestamp: i64, sequence: i32) -> Bytes {
-        let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+        // Another shard may validate a compressed batch, while those behind it wait.
+        let compression = if id.number % 4 == 3 { Compression::Snappy } else { Compression::None };
+        let mut builder = BatchBuilder::new(Offset(0), compression);
         if self.client_library().is_some() {
             let Identity { id, epoch } = self.session.identity;
             builder = builder.producer(ProducerId(id), ProducerEpoch(epoch), sequence);

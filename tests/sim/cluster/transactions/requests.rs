@@ -118,7 +118,9 @@ impl Session {
         records: &[RecordId],
     ) -> Pipeline {
         let frames = records.iter().zip(first_sequence..).map(|(record, sequence)| {
-            let mut batch = BatchBuilder::new(Offset(0), Compression::None)
+            // Another shard may validate a compressed batch, while a marker arrives.
+            let compression = if record % 2 == 1 { Compression::Snappy } else { Compression::None };
+            let mut batch = BatchBuilder::new(Offset(0), compression)
                 .producer(
                     ProducerId(self.identity.id),
                     ProducerEpoch(self.identity.epoch),
