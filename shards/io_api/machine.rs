@@ -60,6 +60,18 @@ pub trait Machine {
         None
     }
 
+    /// Follows [`Machine::sample_busy_time`]. If true, the next sample is taken on time even on an
+    /// idle core, so that the driver notices when the node was paused.
+    fn expects_requests(&self, now: Instant) -> bool {
+        let _ = now;
+        false
+    }
+
+    /// A socket has room again. It was full since its last [`Event::Sent`], or since the next send.
+    fn on_writable(&mut self, now: Instant, socket: SocketId) {
+        let _ = (now, socket);
+    }
+
     /// Named gauges of what the machine holds for clients. Each returns to zero once the clients
     /// have gone.
     fn held(&self) -> Vec<(&'static str, u64)> {

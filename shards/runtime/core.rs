@@ -86,6 +86,8 @@ pub(crate) struct Core<M> {
     load: LoadMeter,
     /// When the machines next learn the busy time.
     sample_at: Instant,
+    /// The same while a machine expects requests. A pause shows only as a late wake-up.
+    watch_at: Instant,
     io_sample: IoSample,
     measure_memory: fn() -> Option<Space>,
     disks: Arc<Disks>,
@@ -128,6 +130,7 @@ impl<M: Send + 'static> Core<M> {
         Self {
             remote: Remote::new(settings.remote_storage.clone(), eventfd),
             network: Network::new(settings, machines.len(), Arc::clone(&shared), links.thread()),
+            load: LoadMeter::new(settings.recorder.clone(), shards.clone()),
             files,
             machines,
             shards,
@@ -146,7 +149,7 @@ impl<M: Send + 'static> Core<M> {
             release_memory: settings.release_memory,
             release_at: Instant::ZERO,
             monitor: settings.monitor.clone(),
-            load: LoadMeter::default(),
+            watch_at: Instant::FAR_FUTURE,
             sample_at: Instant::ZERO,
             io_sample: IoSample::default(),
             measure_memory: settings.measure_memory,
@@ -215,8 +218,11 @@ impl<M: Send + 'static> Core<M> {
     #[cold]
     fn sample_busy_time(&mut self, now: Instant) {
         self.sample_at = now + io_api::BUSY_SAMPLE_INTERVAL;
+        self.load.sample(now, &self.counters);
         let total = Duration::from_nanos(self.counters.busy_nanos.read());
         self.machines.iter_mut().for_each(|hosted| hosted.machine.sample_busy_time(now, total));
+        let is_watched = self.machines.iter().any(|hosted| hosted.machine.expects_requests(now));
+        self.watch_at = if is_watched { self.sample_at } else { Instant::FAR_FUTURE };
     }
 
     #[cold]
@@ -345,6 +351,7 @@ impl<M: Send + 'static> Core<M> {
                 self.network.on_readable((owner, socket), &completion, &mut ctx);
             }
             UserData::Writable(owner, socket) => {
+                self.machines[usize::from(owner)].machine.on_writable(now, socket);
                 self.network.on_writable((owner, socket), completion, &mut ctx);
             }
         }
@@ -533,6 +540,7 @@ impl<M: Send + 'static> Core<M> {
         self.counters.polls.add(1);
         // Only a turn can notice that the CPU is contended.
         let deadline = self.deadline().min(self.sample_at);
+        self.load.expect_turn(deadline.max(idle_since));
         let (mut now, mut yield_at) = (idle_since, idle_since + YIELD_INTERVAL);
         while now < deadline && !self.has_input() {
             if now >= yield_at {
@@ -549,7 +557,8 @@ impl<M: Send + 'static> Core<M> {
 
     /// Returns how long to wait for the next input. An idle core first spins for a while.
     fn spin_or_prepare_sleep(&mut self, mut idle_since: Instant) -> std::io::Result<Wait> {
-        let deadline = self.deadline();
+        let deadline = self.deadline().min(self.watch_at);
+        self.load.expect_turn(deadline.max(idle_since));
         if self.spinner.yields(idle_since, deadline) {
             self.ring.submit()?;
             if self.has_input() {

@@ -97,8 +97,8 @@ counters! {
     accept_paused,
     /// Time spent in turns, as opposed to spinning, polling and sleeping.
     busy_nanos,
-    /// Turns that took 50 ms or more.
+    /// Turns that took 50 ms or more, or began that late.
     stalls,
-    /// The time of those turns.
+    /// The time of those stalls.
     stall_nanos,
 }

@@ -186,16 +186,23 @@ impl<T> DiskQueues<T> {
         limit: Duration,
         now: Instant,
     ) -> Option<(Duration, Option<usize>)> {
-        let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
-        let slow: Vec<_> = busy
-            .filter(|(key, _)| key.kind != QueueKind::Removals)
-            .map(|(key, queue)| {
-                (now.since(queue.busy_since.max(self.progress.at(key.disk, key.kind))), key.disk)
-            })
-            .filter(|(waited, _)| *waited >= limit)
-            .collect();
+        let slow = Vec::from_iter(self.stuck(limit, now).map(|(waited, key)| (waited, key.disk)));
         slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
         slow.into_iter().max()
+    }
+
+    /// The queues for which [`Self::find_slow`] marks a disk, each with its wait.
+    pub(crate) fn stuck(
+        &self,
+        limit: Duration,
+        now: Instant,
+    ) -> impl Iterator<Item = (Duration, DiskQueue)> {
+        let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
+        busy.filter(|(key, _)| key.kind != QueueKind::Removals)
+            .map(move |(key, queue)| {
+                (now.since(queue.busy_since.max(self.progress.at(key.disk, key.kind))), *key)
+            })
+            .filter(move |(waited, _)| *waited >= limit)
     }
 
     fn index_of(&self, disk: Option<usize>) -> usize {

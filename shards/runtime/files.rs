@@ -11,6 +11,7 @@ mod order;
 mod reclaimer;
 mod shortages;
 mod throttle;
+mod waits;
 mod workers;
 
 use std::io;
@@ -308,6 +309,7 @@ impl Files {
         let ended = self.clock.mono();
         if ended >= started + self.slow_write {
             self.workers.queues.mark_slow(disk, ended);
+            self.workers.waits().record(ended, ended.since(started), disk, QueueKind::Writes);
         }
         match result {
             Ok(bytes) => {
@@ -558,6 +560,9 @@ impl Files {
 
     fn check_disks(&mut self, now: Instant) {
         self.check_at = now + CHECK_INTERVAL;
+        for (waited, queue) in self.workers.queues.stuck(self.slow_disk, now) {
+            self.workers.waits().record(now, waited, queue.disk, queue.kind);
+        }
         if let Some((waited, Some(disk))) = self.workers.queues.find_slow(self.slow_disk, now)
             && waited >= STALL_WARNING
             && self.warn_at <= now

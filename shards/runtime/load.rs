@@ -1,23 +1,41 @@
-//! Measures a core's busy time, from the clock readings that its loop takes anyway.
+//! Measures a core's busy time and its stalls, from the clock readings that its loop takes anyway.
 
 use base::Duration;
-use io_api::Instant;
+use io_api::{Instant, ShardId};
+use recording::{Entry, Event, Recorder, StallKind};
 
 use crate::counters::Counters;
 
-/// A turn of this length delays every request of the core noticeably.
+/// A turn of this length, or one that is this late, delays every request of the core noticeably.
 const STALL_MIN: Duration = Duration::from_millis(50);
+/// Reading the CPU time is a system call, so this much busy time lies between two readings.
+const CPU_READING_NANOS: u64 = 5_000_000;
 
 /// Counts the time of turns. Spinning, polling and sleeping are idle time.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LoadMeter {
     turn_started: Option<Instant>,
+    /// While the core is idle, when its next turn must start.
+    due: Instant,
+    /// The thread's CPU time and busy time in nanoseconds, at a recent moment.
+    reading: (u64, u64),
+    cpu_nanos: fn() -> u64,
+    recorder: Recorder,
+    shards: Vec<ShardId>,
 }
 
 impl LoadMeter {
+    pub(crate) fn new(recorder: Recorder, shards: Vec<ShardId>) -> Self {
+        let (due, cpu_nanos) = (Instant::FAR_FUTURE, uring::thread_cpu_nanos);
+        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, recorder, shards }
+    }
+
     /// Also ends the previous turn, unless the core was idle in between.
     #[inline]
     pub(crate) fn start_turn(&mut self, now: Instant, counters: &Counters) {
+        if self.turn_started.is_none() && now > self.due && now.since(self.due) >= STALL_MIN {
+            self.count_stall(now, now.since(self.due), StallKind::Paused, counters);
+        }
         self.end_turn(now, counters);
         self.turn_started = Some(now);
     }
@@ -29,26 +47,88 @@ impl LoadMeter {
         let nanos = now.as_nanos().saturating_sub(started.as_nanos());
         counters.busy_nanos.add(nanos);
         if u128::from(nanos) >= STALL_MIN.as_nanos() {
-            counters.stalls.add(1);
-            counters.stall_nanos.add(nanos);
+            self.end_long_turn(now, nanos, counters);
+        }
+    }
+
+    /// Follows [`Self::end_turn`], with the end of the wait.
+    #[inline]
+    pub(crate) fn expect_turn(&mut self, due: Instant) {
+        self.due = due;
+    }
+
+    /// Keeps the CPU time recent enough to judge a long turn. Call it before a turn.
+    pub(crate) fn sample(&mut self, now: Instant, counters: &Counters) {
+        self.start_turn(now, counters);
+        if counters.busy_nanos.read() >= self.reading.1 + CPU_READING_NANOS {
+            self.read_time_off_cpu(counters);
+        }
+    }
+
+    /// The part of the busy time since the last reading in which the thread did not run.
+    fn read_time_off_cpu(&mut self, counters: &Counters) -> u64 {
+        let new = ((self.cpu_nanos)(), counters.busy_nanos.read());
+        let old = std::mem::replace(&mut self.reading, new);
+        (new.1 - old.1).saturating_sub(new.0.saturating_sub(old.0))
+    }
+
+    #[cold]
+    fn end_long_turn(&mut self, now: Instant, nanos: u64, counters: &Counters) {
+        let is_blocked = self.read_time_off_cpu(counters) >= nanos / 2;
+        let kind = if is_blocked { StallKind::Blocked } else { StallKind::Busy };
+        self.count_stall(now, Duration::from_nanos(nanos), kind, counters);
+    }
+
+    #[cold]
+    fn count_stall(&self, now: Instant, time: Duration, kind: StallKind, counters: &Counters) {
+        counters.stalls.add(1);
+        counters.stall_nanos.add(time.as_nanos() as u64);
+        for shard in &self.shards {
+            self.recorder.add(Entry::new(now, time, Event::Stall { shard: shard.0, kind }));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use recording::{Archivist, Query};
+
     use super::*;
+
+    fn at(ms: u64) -> Instant {
+        Instant::ZERO + Duration::from_millis(ms)
+    }
+
+    fn meter() -> (LoadMeter, Counters) {
+        (LoadMeter::new(Recorder::default(), vec![ShardId(3)]), Counters::default())
+    }
 
     #[test]
     fn idle_time_is_not_busy_and_only_a_long_turn_is_a_stall() {
-        let (mut meter, counters) = (LoadMeter::default(), Counters::default());
-        let at = |ms| Instant::ZERO + Duration::from_millis(ms);
+        let (mut meter, counters) = meter();
         meter.start_turn(at(10), &counters);
         meter.start_turn(at(59), &counters);
         meter.end_turn(at(60), &counters);
+        meter.expect_turn(at(951));
         meter.start_turn(at(1000), &counters);
         meter.start_turn(at(1070), &counters);
         let read = counters.read();
         assert_eq!((read.busy_nanos, read.stalls, read.stall_nanos), (120_000_000, 1, 70_000_000));
+    }
+
+    #[test]
+    fn a_late_turn_is_a_stall_and_the_cpu_time_tells_long_turns_apart() {
+        let (mut meter, counters) = meter();
+        meter.cpu_nanos = || 90_000_000;
+        meter.expect_turn(at(100));
+        [2_100, 2_200, 2_500].into_iter().for_each(|ms| meter.start_turn(at(ms), &counters));
+        assert_eq!((counters.stalls.read(), counters.stall_nanos.read()), (3, 2_400_000_000));
+        Archivist::new(meter.recorder.clone(), 4).archive(base::Now { mono: at(0), wall_ms: 0 });
+        let page = Query::ALL.run(&meter.recorder, 1, 4, 0);
+        let stalls = page.entries().unwrap().into_iter().map(|it| (it.duration_ms, it.event));
+        let expected =
+            [(2_000, StallKind::Paused), (100, StallKind::Busy), (300, StallKind::Blocked)];
+        let expected = expected.map(|(ms, kind)| (ms, Event::Stall { shard: 3, kind }));
+        assert_eq!(Vec::from_iter(stalls), expected);
     }
 }

@@ -62,6 +62,8 @@ pub struct Settings {
     pub reserve_local_memory: fn(),
     /// Where the machines' reports go. Without it they are dropped.
     pub monitor: Option<Monitor>,
+    /// Where stalls and slow calls to a disk go.
+    pub recorder: recording::Recorder,
 }
 
 impl Settings {
@@ -95,6 +97,7 @@ impl Default for Settings {
             numa_nodes: Vec::new(),
             reserve_local_memory: || {},
             monitor: None,
+            recorder: recording::Recorder::default(),
         }
     }
 }

@@ -38,5 +38,5 @@ pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_f
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason, ignore_hangups};
 pub use socket::{Listener, Socket, SocketBuffers};
-pub use time::{monotonic_nanos, wall_nanos};
+pub use time::{monotonic_nanos, thread_cpu_nanos, wall_nanos};
 pub use unlinked::UnlinkedFile;

@@ -12,7 +12,12 @@ pub fn wall_nanos() -> u64 {
     nanos(libc::CLOCK_REALTIME)
 }
 
-/// Linux keeps both clocks as non-negative 64-bit nanoseconds. This does not use rustix, whose own
+/// The CPU time of the calling thread. Unlike the other clocks, it takes a system call.
+pub fn thread_cpu_nanos() -> u64 {
+    nanos(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// Linux keeps the clocks as non-negative 64-bit nanoseconds. This does not use rustix, whose own
 /// lookup of the vDSO does not work under Valgrind.
 #[inline]
 fn nanos(clock: libc::clockid_t) -> u64 {

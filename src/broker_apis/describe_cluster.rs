@@ -15,6 +15,14 @@ pub(crate) const API: Api = Api { descriptor: network::apis::DESCRIBE_CLUSTER, h
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeClusterRequest = frame.body()?;
+    let (setup, now_ms) = (exchange.cx.setup, exchange.cx.now.wall_ms);
+    let recording = network::describe_recording(&request, exchange.access(), |query| {
+        query.run(&setup.budgets.recorder, setup.node.0, setup.data_shards, now_ms)
+    });
+    if let Some(response) = recording {
+        exchange.respond::<DescribeClusterRequest>(&response);
+        return Ok(());
+    }
     match request.endpoint_type {
         BROKERS => exchange.respond::<DescribeClusterRequest>(&response(exchange, &request)),
         CONTROLLERS => {

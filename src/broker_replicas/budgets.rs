@@ -93,6 +93,8 @@ pub struct Budgets {
     pub share_session_partitions: SharedMemory,
     pub producer_ids: ProducerIds,
     pub log_limits: LogLimits,
+    /// The flight recorder.
+    pub recorder: recording::Recorder,
     /// The pools and the quota of copies to remote storage, and of deletions there.
     pub remote_tasks: TaskBudgets,
     /// The cache, the downloads and the quota of remote reads.
@@ -116,6 +118,7 @@ impl Budgets {
             share_session_partitions: SharedMemory::new(SHARE_SESSION_PARTITIONS_MAX),
             producer_ids: ProducerIds::default(),
             log_limits: LogLimits::default(),
+            recorder: recording::Recorder::default(),
             logs: LogBudgets::new(resources),
             set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
             kafka_followers: KafkaFollowers::default(),

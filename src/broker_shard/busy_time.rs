@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use base::{Duration, Instant, Token};
 use broker_replicas::replicas::ReplicaManager;
 use network::{ConnectionWork, SATURATED};
+use recording::{Partition, ShardBusy};
 use shard_messages::BusyReport;
 use telemetry::{BusyPartition, ShardLoad};
 
@@ -53,6 +54,20 @@ impl BusyTime {
     /// Whether the core had no idle time in the last period.
     pub(crate) fn is_saturated(&self) -> bool {
         self.is_saturated
+    }
+
+    /// Whether the core was more than idle in the last period.
+    pub(crate) fn was_busy(&self) -> bool {
+        self.was_busy
+    }
+
+    /// The period that was just attributed, for the flight recorder.
+    pub(crate) fn recorded(&self, report: &BusyReport) -> ShardBusy {
+        let percent = |share: f32| (share * 100.0).round() as u8;
+        let hottest = self.load.hottest.first().map(|BusyPartition { name, busy }| {
+            (Partition::new(Some(&name.topic), name.partition), percent(*busy))
+        });
+        ShardBusy { end: self.period.0, percent: percent(report.busy), hottest }
     }
 
     pub(crate) fn is_due(&self) -> bool {

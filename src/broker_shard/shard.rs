@@ -145,6 +145,15 @@ impl Machine for Shard {
 
     fn sample_busy_time(&mut self, now: Instant, total: Duration) {
         self.router.sample_busy_time(&self.setup, now, total);
+        self.router.handlers.record(&self.setup, self.view.as_ref().map(|view| &*view.image));
+    }
+
+    fn expects_requests(&self, now: Instant) -> bool {
+        self.router.expects_requests(now)
+    }
+
+    fn on_writable(&mut self, now: Instant, socket: SocketId) {
+        self.router.handlers.writable(now, socket);
     }
 
     fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {

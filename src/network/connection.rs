@@ -16,6 +16,7 @@ use crate::frames::{FrameError, Frames};
 use crate::identity::Identity;
 use crate::limits::{Limits, READ_AHEAD_BYTES_MIN};
 use crate::locality::{Locality, Route};
+use crate::metrics::{Delivery, Kind, RequestMetrics};
 use crate::table::ApiTable;
 
 /// The largest request that is not bulk.
@@ -94,14 +95,19 @@ struct Unsent {
     account: Account,
     wire_bytes: usize,
     memory_bytes: usize,
-    /// Its request's trace in the server's metrics.
-    trace: Token,
+    delivery: Delivery,
 }
 
 impl Unsent {
     #[inline(always)]
-    fn charge(account: Account, parts: &[Part], trace: Token, budget: &mut MemoryBudget) -> Self {
-        let mut unsent = Self { account, wire_bytes: 0, memory_bytes: size_of_val(parts), trace };
+    fn charge(
+        account: Account,
+        parts: &[Part],
+        delivery: Delivery,
+        budget: &mut MemoryBudget,
+    ) -> Self {
+        let mut unsent =
+            Self { account, wire_bytes: 0, memory_bytes: size_of_val(parts), delivery };
         for part in parts {
             unsent.wire_bytes += part.len();
             if let Part::Bytes(bytes) = part {
@@ -120,6 +126,11 @@ pub(crate) struct Connection {
     pub(crate) client: Arc<Client>,
     /// When the frame that [`Connection::poll`] returned last became complete.
     pub(crate) received_at: Instant,
+    /// When a wait that the client has caused last ended: a quota's delay, a long poll, or unread
+    /// responses. The time of a request that was held back starts then.
+    pub(crate) resumed_at: Instant,
+    /// When the socket last took bytes, or got room for them.
+    sent_at: Instant,
     pub(crate) listener: u16,
     pub(crate) identity: Identity,
     /// Whether a quota keeps its next request from starting.
@@ -155,6 +166,8 @@ impl Connection {
             socket,
             client: Arc::new(client),
             received_at: now,
+            resumed_at: now,
+            sent_at: now,
             listener,
             identity: Identity::CLIENT,
             is_muted: false,
@@ -202,6 +215,10 @@ impl Connection {
             self.progress_bytes += bytes.len();
             self.frames.push(bytes);
         }
+    }
+
+    pub(crate) fn unmute(&mut self, now: Instant) {
+        (self.is_muted, self.resumed_at) = (false, now);
     }
 
     /// The budget has granted what the connection was queued for.
@@ -414,20 +431,24 @@ impl Connection {
     pub(crate) fn respond(
         &mut self,
         request: Token,
-        trace: Token,
+        delivery: Delivery,
         parts: Vec<Part>,
         budget: &mut MemoryBudget,
     ) {
         let parts = if self.stage == Stage::Open { parts } else { Vec::new() };
         let index = (0..self.in_flight.len()).find(|it| self.in_flight[*it].request == request);
         let index = index.expect("a pending request is in flight on its connection");
-        let unsent = Unsent::charge(self.in_flight[index].claim.account, &parts, trace, budget);
+        let unsent = Unsent::charge(self.in_flight[index].claim.account, &parts, delivery, budget);
+        if delivery.kind.is_some_and(Kind::is_long_poll) {
+            self.resumed_at = delivery.queued;
+        }
         if index > 0 {
             self.in_flight[index].response = Some((parts, unsent));
             return;
         }
         let mut first = Some((parts, unsent));
-        while let Some((parts, unsent)) = first {
+        while let Some((parts, mut unsent)) = first {
+            unsent.delivery.queued = delivery.queued;
             self.in_flight_bytes -= self.in_flight.pop_front().map_or(0, |slot| slot.claim.length);
             self.queue_response(parts, unsent);
             first = self.in_flight.front_mut().and_then(|slot| slot.response.take());
@@ -459,7 +480,7 @@ impl Connection {
         let first = self.in_flight.front().filter(|it| it.is_open_ended);
         let account = first.expect("the request is open-ended").claim.account;
         if self.stage == Stage::Open {
-            let unsent = Unsent::charge(account, &parts, Token::NONE, budget);
+            let unsent = Unsent::charge(account, &parts, Delivery::UNMEASURED, budget);
             self.queue_response(parts, unsent);
         }
     }
@@ -485,12 +506,11 @@ impl Connection {
             let bytes = response.len();
             budget.charge(account, bytes);
             self.unsent_bytes += bytes;
-            let trace = Token::NONE;
             self.unsent.push_back(Unsent {
                 account,
                 wire_bytes: bytes,
                 memory_bytes: bytes,
-                trace,
+                delivery: Delivery::UNMEASURED,
             });
             self.outbox.push(Part::Bytes(response));
         }
@@ -502,16 +522,19 @@ impl Connection {
         now: Instant,
         mut bytes: usize,
         budget: &mut MemoryBudget,
-        mut finish_trace: impl FnMut(Token),
+        metrics: &mut RequestMetrics,
     ) -> bool {
         let was_blocked = self.unsent_bytes > budget.limits.unsent_bytes;
-        self.last_active = now;
+        if was_blocked {
+            self.resumed_at = now;
+        }
+        (self.last_active, self.sent_at) = (now, now);
         self.progress_bytes += bytes;
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
         while let Some(done) = self.unsent.pop_front_if(|first| first.wire_bytes <= bytes) {
             bytes -= done.wire_bytes;
             budget.release(done.account, done.memory_bytes);
-            finish_trace(done.trace);
+            metrics.delivered(now, &done.delivery, &self.client);
         }
         if let Some(first) = self.unsent.front_mut() {
             first.wire_bytes -= bytes;
@@ -519,6 +542,14 @@ impl Connection {
         self.locality.is_moving()
             || (was_blocked && self.unsent_bytes <= budget.limits.unsent_bytes)
             || matches!(self.admission, Admission::AwaitingMemory(..))
+    }
+
+    /// The socket has been full until now.
+    pub(crate) fn count_blocked_time(&mut self, now: Instant) {
+        let since = std::mem::replace(&mut self.sent_at, now);
+        for Unsent { delivery, .. } in &mut self.unsent {
+            delivery.blocked_nanos += now.since(since.max(delivery.queued)).as_nanos() as u64;
+        }
     }
 
     /// Sends the turn's responses, unpins the core's chunk, and pauses or resumes reading.
@@ -623,9 +654,10 @@ impl Connection {
     /// memory, and returns the requests that were not answered.
     pub(crate) fn closed(
         &mut self,
+        now: Instant,
         budget: &mut MemoryBudget,
         keep: impl Fn(usize, &Bytes) -> bool,
-        mut finish_trace: impl FnMut(Token),
+        metrics: &mut RequestMetrics,
     ) -> Vec<Token> {
         let (mut input, mut kept) = (self.take_input(budget), BytesMut::new());
         for (index, frame) in std::iter::from_fn(|| input.next(i32::MAX).ok()?).enumerate() {
@@ -635,16 +667,21 @@ impl Connection {
             }
         }
         self.frames.push(kept.freeze());
+        self.count_blocked_time(now);
+        self.resumed_at = now;
         let mut unanswered = Vec::new();
         for slot in self.in_flight.drain(..) {
             match slot.response {
-                Some((_, unsent)) => self.unsent.push_back(unsent),
+                Some((_, mut unsent)) => {
+                    unsent.delivery.queued = now;
+                    self.unsent.push_back(unsent);
+                }
                 None => unanswered.push(slot.request),
             }
         }
         for unsent in self.unsent.drain(..) {
             budget.release(unsent.account, unsent.memory_bytes);
-            finish_trace(unsent.trace);
+            metrics.delivered(now, &unsent.delivery, &self.client);
         }
         self.outbox.clear();
         (self.in_flight_bytes, self.unsent_bytes, self.is_muted) = (0, 0, false);

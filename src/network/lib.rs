@@ -28,6 +28,7 @@ mod log_limits;
 mod metrics;
 mod peer_response;
 mod peers;
+mod recordings;
 mod server;
 mod stream_owners;
 mod table;
@@ -54,5 +55,6 @@ pub use peers::{
     STREAM_REQUESTS_MAX,
 };
 pub use quota::NodeUsage;
+pub use recordings::describe_recording;
 pub use server::{Server, ServerSettings};
 pub use versions::PeerVersions;

@@ -1,25 +1,32 @@
 //! The time that a server's requests spend in each stage, and their errors (decision 0032).
 //!
-//! A request has a trace from its admission until the kernel has taken its response or its client
-//! has gone. Recording allocates only for the first request of an API.
+//! A request has a trace until the kernel has taken its response or its client has gone.
+//! Recording allocates only for the first request of an API.
 
 mod slowest;
+mod trace;
+mod unrecorded;
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, Now, Slab, Token, TopicPartition};
+use base::{Duration, Instant, Now, ShardId, Slab, Token, TopicPartition};
 use metadata::Image;
-use protocol::{ApiKey, ErrorCode, Str};
+use protocol::{ErrorCode, Str};
+use recording::{Entry, SLOW_MIN};
 use telemetry::{ApiReport, AppendTimes, Latency, SlowRequest, Stage};
 
 use crate::class::{Class, Role};
 use crate::context::{Client, RequestContext};
 use slowest::Slowest;
+pub(crate) use trace::{Delivery, Kind, Trace};
+use unrecorded::Unrecorded;
 
 /// The memory budget keeps requests and unsent responses far below this.
 const TRACES_MAX: usize = 1 << 30;
 /// A request that waits on purpose is slow only if its other stages take this long.
 const LONG_POLL_DELAY_MIN: Duration = Duration::from_millis(100);
+/// Without metrics, a shorter wait for admission counts as none.
+const QUEUE_TIME_MIN: Duration = Duration::from_millis(5);
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
 /// The traces of one server, and the sums of the finished ones.
@@ -31,69 +38,8 @@ pub(crate) struct RequestMetrics {
     /// By [`Kind::index`].
     apis: Vec<Option<Box<ApiMetrics>>>,
     slowest: Slowest<Trace>,
-}
-
-/// What requests are counted under.
-#[derive(Clone, Copy, Debug)]
-struct Kind {
-    key: ApiKey,
-    is_replica_fetch: bool,
-}
-
-impl Kind {
-    fn index(self) -> usize {
-        2 * usize::from(self.key.code().unsigned_abs()) + usize::from(self.is_replica_fetch)
-    }
-
-    fn name(self, role: Role) -> &'static str {
-        match (self.key, role) {
-            (ApiKey::Fetch, Role::Broker) if self.is_replica_fetch => "FetchFollower",
-            (ApiKey::Fetch, Role::Broker) => "FetchConsumer",
-            (key, _) => key.name(),
-        }
-    }
-
-    /// Whether the client asks it to wait, for records or for other members.
-    fn is_long_poll(self) -> bool {
-        matches!(self.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
-    }
-}
-
-#[derive(Debug)]
-struct Trace {
-    kind: Kind,
-    client: Arc<Client>,
-    received: Instant,
-    admitted: Instant,
-    append: Option<AppendTimes>,
-    responded: Option<Instant>,
-    first_error: ErrorCode,
-}
-
-impl Trace {
-    /// Visits the stages of a request that ended at `end`. They add up to its total.
-    fn visit_stages(&self, end: Instant, mut visit: impl FnMut(Stage, Duration)) {
-        let responded = self.responded.unwrap_or(end);
-        // Each shard reads the clock once per turn, so its times can precede those of another.
-        let mut reached = self.received;
-        let mut until = |at: Instant| {
-            let at = at.min(responded).max(reached);
-            at.since(std::mem::replace(&mut reached, at))
-        };
-        visit(Stage::Queue, until(self.admitted));
-        if let Some(append) = &self.append {
-            let outbound = until(append.arrived);
-            let (write, sync) = (until(append.written), until(append.stored));
-            let replication = until(append.done);
-            visit(Stage::CrossShard, outbound + until(responded));
-            visit(Stage::Append, write);
-            visit(Stage::Sync, sync);
-            visit(Stage::Replication, replication);
-        } else {
-            visit(Stage::Process, until(responded));
-        }
-        visit(Stage::Send, end.since(responded));
-    }
+    unrecorded: Unrecorded,
+    last_client_request: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -112,10 +58,18 @@ struct StageMetrics {
 }
 
 impl RequestMetrics {
-    /// Metrics that record nothing until [`Self::enable`].
+    /// Metrics that serve only the flight recorder until [`Self::enable`].
     pub(crate) fn new(role: Role) -> Self {
         let (traces, slowest) = (Slab::new(TRACES_MAX), Slowest::default());
-        Self { role, is_enabled: false, traces, apis: Vec::new(), slowest }
+        Self {
+            role,
+            is_enabled: false,
+            traces,
+            apis: Vec::new(),
+            slowest,
+            unrecorded: Unrecorded::default(),
+            last_client_request: None,
+        }
     }
 
     pub(crate) fn enable(&mut self) {
@@ -131,25 +85,31 @@ impl RequestMetrics {
         self.traces.len()
     }
 
-    /// Starts a trace. The other methods ignore [`Token::NONE`] and finished traces.
-    #[inline]
-    pub(crate) fn start(&mut self, now: Instant, request: &RequestContext, class: Class) -> Token {
-        if self.is_enabled { self.start_trace(now, request, class) } else { Token::NONE }
+    pub(crate) fn last_client_request(&self) -> Option<Instant> {
+        self.last_client_request
     }
 
-    fn start_trace(&mut self, now: Instant, request: &RequestContext, class: Class) -> Token {
-        let key = request.api.key;
-        let is_replica_fetch =
-            (key, class, self.role) == (ApiKey::Fetch, Class::Cluster, Role::Broker);
-        let trace = Trace {
-            kind: Kind { key, is_replica_fetch },
-            client: Arc::clone(&request.client),
-            received: request.received_at,
-            admitted: now,
-            append: None,
-            responded: None,
-            first_error: ErrorCode::NONE,
-        };
+    /// Starts a trace if it is needed already, without the time before `resumed_at`. The other
+    /// methods ignore [`Token::NONE`] and finished traces.
+    #[inline]
+    pub(crate) fn start(
+        &mut self,
+        now: Instant,
+        request: &RequestContext,
+        class: Class,
+        resumed_at: Instant,
+    ) -> Token {
+        if !class.is_between_nodes() {
+            self.last_client_request = Some(now);
+        }
+        if !self.is_enabled && now < request.received_at + QUEUE_TIME_MIN {
+            return Token::NONE;
+        }
+        let kind = Kind { key: request.api.key, class };
+        self.insert(Trace::new(kind, &request.client, request.received_at.max(resumed_at), now))
+    }
+
+    pub(crate) fn insert(&mut self, trace: Trace) -> Token {
         self.traces.insert(trace).unwrap_or(Token::NONE)
     }
 
@@ -179,33 +139,70 @@ impl RequestMetrics {
 
     #[inline]
     pub(crate) fn responded(&mut self, now: Instant, trace: Token) {
-        if let Some(trace) = self.traces.get_mut(trace) {
-            trace.responded = Some(now);
+        if trace != Token::NONE
+            && let Some(trace) = self.traces.get_mut(trace)
+        {
+            trace.responded = now;
         }
     }
 
-    /// The response has left, there is none, or the client has gone.
+    /// The request gets no response.
     #[inline]
     pub(crate) fn finish(&mut self, now: Instant, trace: Token) {
-        if trace != Token::NONE {
-            self.finish_trace(now, trace);
+        if trace != Token::NONE
+            && let Some(trace) = self.traces.remove(trace)
+        {
+            self.count(now, trace);
         }
     }
 
-    fn finish_trace(&mut self, now: Instant, trace: Token) {
-        let Some(trace) = self.traces.remove(trace) else { return };
-        let (api, total) = (self.api(trace.kind), now.since(trace.received));
-        let mut delay = Duration::ZERO;
-        trace.visit_stages(now, |stage, duration| {
-            api.record(stage, duration);
-            if stage != Stage::Process {
-                delay += duration;
-            }
-        });
-        api.record(Stage::Total, total);
-        if !trace.kind.is_long_poll() || delay >= LONG_POLL_DELAY_MIN {
+    /// The response has left, or the client has gone.
+    #[inline]
+    pub(crate) fn delivered(&mut self, now: Instant, delivery: &Delivery, client: &Arc<Client>) {
+        if delivery.trace != Token::NONE || now >= delivery.queued + SLOW_MIN {
+            self.count_delivery(now, delivery, client);
+        }
+    }
+
+    #[inline(never)]
+    fn count_delivery(&mut self, now: Instant, delivery: &Delivery, client: &Arc<Client>) {
+        let Delivery { kind, trace, queued, .. } = *delivery;
+        let trace = match trace {
+            Token::NONE => kind.map(|kind| Trace::new(kind, client, queued, queued)),
+            trace => self.traces.remove(trace),
+        };
+        if let Some(mut trace) = trace {
+            trace.set_delivery(delivery);
+            self.count(now, trace);
+        }
+    }
+
+    fn count(&mut self, now: Instant, trace: Trace) {
+        let times = trace.times(now);
+        if self.is_enabled {
+            let api = self.api(trace.kind);
+            trace.stages().iter().for_each(|stage| api.record(*stage, times.of(*stage)));
+            api.record(Stage::Total, times.of(Stage::Total));
+        }
+        let times = trace.without_wait(now, times);
+        let total = times.of(Stage::Total);
+        if trace.kind.is_long_poll() && total < LONG_POLL_DELAY_MIN {
+            return;
+        }
+        if total >= SLOW_MIN {
+            self.unrecorded.add(now, &trace, times);
+        }
+        if self.is_enabled {
             self.slowest.offer(now, total, trace);
         }
+    }
+
+    pub(crate) fn next_unrecorded(
+        &mut self,
+        shard: ShardId,
+        image: Option<&Image>,
+    ) -> Option<Entry> {
+        self.unrecorded.pop(self.role, shard, image)
     }
 
     pub(crate) fn apis(&mut self) -> Vec<ApiReport> {
@@ -216,8 +213,7 @@ impl RequestMetrics {
     pub(crate) fn slow_requests(&mut self, now: Now, image: Option<&Image>) -> Vec<SlowRequest> {
         let role = self.role;
         let describe = |(end, trace): (Instant, &Trace)| {
-            let mut stages = Vec::new();
-            trace.visit_stages(end, |stage, duration| stages.push((stage, duration)));
+            let times = trace.without_wait(end, trace.times(end));
             let Client { principal, listener, address, id, .. } = Client::clone(&trace.client);
             let id = id.as_deref().unwrap_or_default();
             let partition = trace.append.and_then(|AppendTimes { topic, partition, .. }| {
@@ -227,13 +223,14 @@ impl RequestMetrics {
             SlowRequest {
                 api: trace.kind.name(role),
                 completed_ms: now.wall_ms.saturating_sub(age_ms),
-                total: end.since(trace.received),
-                stages,
+                total: times.of(Stage::Total),
+                stages: trace.stages().iter().map(|it| (*it, times.of(*it))).collect(),
                 client_id: Str::from(&id[..id.floor_char_boundary(CLIENT_ID_BYTES_MAX)]),
                 principal,
                 address,
                 listener,
                 partition,
+                follower: trace.follower(&times),
                 error: trace.first_error,
             }
         };
@@ -241,10 +238,11 @@ impl RequestMetrics {
     }
 
     fn api(&mut self, kind: Kind) -> &mut ApiMetrics {
-        if self.apis.len() <= kind.index() {
-            self.apis.resize_with(kind.index() + 1, || None);
+        let index = kind.index(self.role);
+        if self.apis.len() <= index {
+            self.apis.resize_with(index + 1, || None);
         }
-        self.apis[kind.index()].get_or_insert_with(|| {
+        self.apis[index].get_or_insert_with(|| {
             let name = kind.name(self.role);
             Box::new(ApiMetrics { name, errors: Vec::new(), stages: Default::default() })
         })

@@ -9,6 +9,7 @@ mod open_ended;
 mod reporting;
 #[cfg(test)]
 mod tests;
+mod timing;
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -274,7 +275,7 @@ impl<S: Default> Server<S> {
         let connection = self.connections.get_mut(token).expect("it is open");
         self.work = self.work.wrapping_add(connection.locality.count_bytes(bytes));
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        if connection.sent(now, bytes, &mut self.budget, |trace| self.metrics.finish(now, trace)) {
+        if connection.sent(now, bytes, &mut self.budget, &mut self.metrics) {
             self.ready.push_back(token);
         }
     }
@@ -294,11 +295,11 @@ impl<S: Default> Server<S> {
         });
         self.listener_counts.of(connection.listener).open -= 1;
         let keep = |index, frame: &Bytes| may_drain && outlives_connection(index, frame);
-        let pending =
-            connection.closed(&mut self.budget, keep, |trace| self.metrics.finish(now, trace));
+        let pending = connection.closed(now, &mut self.budget, keep, &mut self.metrics);
         // A request that its client has given up on is among the slowest.
-        for entry in pending.iter().filter_map(|request| self.requests.get(*request)) {
-            self.metrics.finish(now, entry.trace);
+        for request in &pending {
+            let ended = self.requests.get_mut(*request).map(|it| it.end(now, &mut self.metrics));
+            self.metrics.finish(now, ended.map_or(Token::NONE, |it| it.trace));
         }
         self.ready.push_back(token);
         pending.into_iter().filter_map(|it| Some((it, self.complete(it)?))).collect()
@@ -513,7 +514,7 @@ impl<S: Default> Server<S> {
         let has_quotas = !self.quotas.is_empty();
         let throttle = has_quotas.then(|| metering.start(now, &mut self.quotas, &context));
         let state = Some(S::default());
-        let trace = self.metrics.start(now, &context, account.class);
+        let trace = self.metrics.start(now, &context, account.class, connection.resumed_at);
         let entry = Entry {
             context,
             connection: token,
@@ -603,14 +604,15 @@ impl<S: Default> Server<S> {
     /// Responds; without parts, nothing is sent. Returns its state if it was pending.
     #[inline(always)]
     pub fn respond(&mut self, now: Instant, request: Token, parts: Vec<Part>) -> Option<S> {
-        let Entry { connection: token, trace, .. } = *self.requests.get(request)?;
+        let entry = self.requests.get_mut(request)?;
+        let (token, delivery) = (entry.connection, entry.end(now, &mut self.metrics));
         let state = self.complete(request)?;
         let connection = self.connections.get_mut(token).expect("it outlives its requests");
-        self.metrics.responded(now, trace);
+        self.metrics.responded(now, delivery.trace);
         if parts.is_empty() || connection.stage() != Stage::Open {
-            self.metrics.finish(now, trace);
+            self.metrics.finish(now, delivery.trace);
         }
-        connection.respond(request, trace, parts, &mut self.budget);
+        connection.respond(request, delivery, parts, &mut self.budget);
         if connection.needs_poll() {
             self.ready.push_back(token);
         }
@@ -813,7 +815,7 @@ impl<S: Default> Server<S> {
                 }
                 Timer::Probation(token) => self.end_probation(now, token, effects),
                 Timer::Unmute(token) => {
-                    self.connections.get_mut(token).expect("it is open").is_muted = false;
+                    self.connections.get_mut(token).expect("it is open").unmute(now);
                     self.ready.push_back(token);
                 }
             }

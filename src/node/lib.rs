@@ -55,6 +55,8 @@ pub struct NodePlan {
     pub log_levels: Arc<LogLevels>,
     /// How often each machine publishes its monitoring report. `None` disables reports.
     pub report_interval: Option<Duration>,
+    /// The flight recorder, which the driver shares.
+    pub recorder: recording::Recorder,
     /// The sizes of reads and of slices of work.
     pub tuning: Tuning,
     /// The seed of all random streams in the node.
@@ -98,14 +100,16 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     RemoteMetadataTopic::check(&plan.config).map_err(|error| error.to_string())?;
     let random = Random::new(plan.seed);
     let quorum = ShardId(plan.data_shards);
-    let budgets = Arc::new(Budgets::new(Resources {
+    let mut budgets = Budgets::new(Resources {
         config: &plan.config,
         data_shards: plan.data_shards,
         data_cores: plan.data_cores,
         memory_bytes: plan.memory_bytes - controller_memory_bytes(plan),
         log_directories: plan.log_directories.len(),
         dirty_bytes_max: plan.dirty_bytes_max,
-    }));
+    });
+    budgets.recorder = plan.recorder.clone();
+    let budgets = Arc::new(budgets);
     let mut machines = Vec::new();
     for shard in (0..plan.data_shards).map(ShardId) {
         let setup = setup(plan, shard, quorum, &budgets);
@@ -126,6 +130,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         listeners: Arc::clone(&plan.controller_listeners),
         log_levels: Arc::clone(&plan.log_levels),
         report_interval: plan.report_interval,
+        recorder: plan.recorder.clone(),
         tuning: plan.tuning,
         random: random.fork("quorum"),
     };

@@ -37,6 +37,8 @@ pub const DAMAGE_TAG: u32 = 10_408;
 pub const CLOCK_SKEWS_TAG: u32 = 10_410;
 /// In DescribeQuorum, a client asks for the brokers that the controller finds unhealthy.
 pub const DEMOTIONS_TAG: u32 = 10_411;
+/// In DescribeCluster, a client asks for a page of the node's flight recorder instead.
+pub const RECORDING_TAG: u32 = 10_413;
 
 #[cfg(test)]
 mod tests {
@@ -61,6 +63,7 @@ mod tests {
         (DAMAGE_TAG, 10_408),
         (CLOCK_SKEWS_TAG, 10_410),
         (DEMOTIONS_TAG, 10_411),
+        (RECORDING_TAG, 10_413),
     ];
 
     #[test]

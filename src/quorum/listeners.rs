@@ -70,6 +70,14 @@ impl Listeners {
         &self.server
     }
 
+    pub(crate) fn record(&mut self, recorder: &recording::Recorder, shard: base::ShardId) {
+        self.server.record(recorder, shard, None);
+    }
+
+    pub(crate) fn writable(&mut self, now: Instant, socket: SocketId) {
+        self.server.writable(now, socket);
+    }
+
     pub(crate) fn report(&mut self, now: Now) -> telemetry::ServerReport {
         self.server.report(now, None)
     }

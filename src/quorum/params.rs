@@ -35,6 +35,8 @@ pub struct QuorumParams {
     pub log_levels: Arc<LogLevels>,
     /// How often the shard publishes its report; `None` disables reports.
     pub report_interval: Option<Duration>,
+    /// The node's flight recorder.
+    pub recorder: recording::Recorder,
     /// The sizes of its reads and slices of work.
     pub tuning: Tuning,
     /// The source of ids, replica placements and jitter.

@@ -9,6 +9,7 @@ use base::{Instant, Now, ShardId, Uuid, millis};
 use io_api::{Effect, Effects, Event, Machine, SocketId};
 use network::{PeerError, PeerResponse};
 use protocol::RequestFrame;
+use recording::Archivist;
 use shard_messages::{Message, QuorumReply, QuorumRequest, Reply, Request};
 use telemetry::{ControllerReport, QuorumReport, Schedule};
 
@@ -49,6 +50,7 @@ pub struct Quorum {
     publisher: Publisher,
     tls: TlsReloader,
     reports: Schedule,
+    archivist: Archivist,
     rejoining: Rejoining,
 }
 
@@ -77,6 +79,10 @@ impl Machine for Quorum {
         self.listeners.server().receive_window(socket)
     }
 
+    fn on_writable(&mut self, now: Instant, socket: SocketId) {
+        self.listeners.writable(now, socket);
+    }
+
     fn held(&self) -> Vec<(&'static str, u64)> {
         let mut held = self.listeners.server().held();
         held.push(("requests for the controller", self.queue.client_requests() as u64));
@@ -93,7 +99,7 @@ impl Machine for Quorum {
         let next_check = self.poll_health(now.mono, effects);
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
-        if self.publisher.track_election(self.driver.raft()) {
+        if self.publisher.track_election(now.mono, self.driver.raft()) {
             self.post(effects);
         }
         if let Some(image) = self.publisher.shared_image() {
@@ -106,7 +112,13 @@ impl Machine for Quorum {
         if self.reports.take_due(now.mono) {
             effects.push(Effect::Report(Arc::new(self.report(now))));
         }
+        if self.archivist.is_due(now.mono) {
+            let (recorder, shard) = self.archivist.recorder();
+            self.listeners.record(recorder, shard);
+            self.archivist.archive(now);
+        }
         let timers = [
+            Some(self.archivist.next_timer()),
             self.driver.next_timer(now.mono),
             self.stalls_at().filter(|at| *at > now.mono),
             self.listeners.next_timer(now),
@@ -147,6 +159,7 @@ impl Quorum {
             publisher: Publisher::new(&params),
             tls: TlsReloader::new(&params.config),
             reports: Schedule::new(params.report_interval),
+            archivist: Archivist::new(params.recorder.clone(), params.data_shards),
             rejoining: Rejoining::default(),
         }
     }
@@ -154,6 +167,7 @@ impl Quorum {
     fn on_event(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
             Event::Started => {
+                self.publisher.record(now.mono, recording::Event::Started);
                 self.listeners.listen(now, effects);
                 self.driver.load(effects);
                 self.broker.start(now.mono);
@@ -163,7 +177,11 @@ impl Quorum {
             }
             Event::File { token, outcome } => self.driver.on_file(now, token, outcome, effects),
             Event::WakeUp => self.on_time(now, effects),
-            Event::Stop => self.broker.on_node_stopping(now.mono),
+            Event::Stop => {
+                self.publisher.record(now.mono, recording::Event::Stopping);
+                self.archivist.archive(now);
+                self.broker.on_node_stopping(now.mono);
+            }
             Event::Mesh { from, message } => self.on_message(now, from, message, effects),
             Event::Listening { token, result } => {
                 self.listeners.listening(now, token, result, effects);
@@ -233,7 +251,7 @@ impl Quorum {
                 self.queue.cancel(Requester::Shard { shard, id });
             }
             Message::Request { body: Request::ShardMove(notice), .. } => {
-                if self.publisher.on_move(&notice, effects) {
+                if self.publisher.on_move(now.mono, &notice, effects) {
                     self.post(effects);
                 }
             }
@@ -539,7 +557,7 @@ impl Quorum {
             self.tls.on_image(&self.params, image, effects);
             self.exits.update(image);
             self.listeners.update_limits(now, image, effects);
-            self.publisher.update(image, &self.broker.usable_directories(image));
+            self.publisher.update(now.mono, image, &self.broker.usable_directories(image));
             self.handlers.set_authorizer(self.publisher.authorizer());
             self.listeners.on_acls(now, self.publisher.authorizer(), effects);
             self.post(effects);

@@ -67,6 +67,7 @@ pub(crate) fn params() -> QuorumParams {
     QuorumParams {
         connections_max: None,
         report_interval: None,
+        recorder: Default::default(),
         tuning: io_api::Tuning::DEFAULT,
         sasl: Default::default(),
         listeners: Arc::new([]),

@@ -165,6 +165,7 @@ pub struct Leader {
     isr: Vec<NodeId>,
     pending: Option<PendingChange>,
     followers: Followers,
+    last_mover: NodeId,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
 }
@@ -186,6 +187,7 @@ impl Leader {
             isr: Vec::new(),
             pending: None,
             followers: Followers::default(),
+            last_mover: NodeId::NONE,
             lag_max,
         };
         leader.apply_metadata(now, partition);
@@ -212,6 +214,7 @@ impl Leader {
     fn apply_metadata(&mut self, now: Instant, partition: &Partition) {
         self.partition_epoch = partition.partition_epoch;
         for node in self.isr.iter().filter(|node| !partition.isr.contains(node)) {
+            self.last_mover = *node;
             if let Some(follower) = self.followers.get_mut(node) {
                 follower.forget_catching_up();
             }
@@ -343,7 +346,21 @@ impl Leader {
         follower.broker_epoch = fetch.broker_epoch;
         follower.caught_up_at = caught_up_at.max(follower.caught_up_at);
         follower.stopwatch.on_fetch(now, fetch.offset);
+        self.last_mover = fetch.node;
         Ok(has_regressed)
+    }
+
+    /// The follower that has last fetched or left the ISR. When the high watermark advances, this
+    /// is the one that it has waited for.
+    #[inline]
+    pub fn last_mover(&self) -> NodeId {
+        self.last_mover
+    }
+
+    /// The follower that is furthest behind `offset`. Members of the ISR come first.
+    pub fn furthest_behind(&self, offset: Offset) -> Option<NodeId> {
+        let behind = self.followers.iter().filter(|(_, it)| it.end < offset);
+        behind.min_by_key(|(node, it)| (!self.is_in_maximal_isr(**node), it.end)).map(|it| *it.0)
     }
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:

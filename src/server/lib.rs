@@ -26,6 +26,7 @@ mod memory;
 mod output;
 mod panic;
 mod providers;
+mod recorder_file;
 mod remote;
 mod safe_stop;
 mod shell;

@@ -14,6 +14,7 @@ use crate::descriptors::Descriptors;
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
 use crate::listeners::{admin_address, listeners};
+use crate::recorder_file::RecorderFile;
 use crate::tasks::{Tasks, tls_threads};
 use crate::{admin_listener, configuration, io_settings, memory, output, remote, systemd};
 
@@ -80,6 +81,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         controller_listeners: listeners.controller.into(),
         log_levels: Arc::new(log_levels),
         report_interval: None,
+        recorder: settings.recorder.clone(),
         tuning: Default::default(),
         sasl,
         seed: seed()?,
@@ -143,8 +145,10 @@ impl Prepared {
         settings.monitor = monitor(&plan, tls)?;
         plan.report_interval = settings.monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };
+        let recorder_file = RecorderFile::start(&plan)?;
         // The directory locks must be held until the node has stopped.
         let result = host::run(spec).map_err(|error| error.to_string());
+        recorder_file.stop();
         drop(directories);
         if result.is_ok() {
             tracing::info!("stopped");

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::{Duration, Instant, PartitionIndex, Principal, TopicId, TopicPartition};
+use base::{
+    Duration, Instant, NodeId, PartitionIndex, Principal, ShardId, TopicId, TopicPartition,
+};
 use protocol::{ErrorCode, Str};
 
 use crate::Latency;
@@ -11,9 +13,10 @@ use crate::Latency;
 /// A part of a request's time. The stages of a request add up to its total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// From the read that completed the request until its admission.
+    /// From the read that completed the request until its admission, and behind the responses to
+    /// earlier requests. The time starts after a quota's delay, and after an earlier long poll.
     Queue,
-    /// Produce: to the shard that owns the partition, and back.
+    /// Produce: to the shard that owns the partition, back, and into the socket.
     CrossShard,
     /// Produce: verification, validation, waiting at the dirty-byte cap, and the write.
     Append,
@@ -21,9 +24,9 @@ pub enum Stage {
     Sync,
     /// Produce with `acks=all`: waiting for the ISR.
     Replication,
-    /// Requests that append no batch: from admission to the response, including a long poll.
+    /// Requests that append no batch: from admission into the socket, including a long poll.
     Process,
-    /// From the response until the kernel has taken it, behind those of earlier requests.
+    /// The time for which the response found the socket full.
     Send,
     /// All of the above.
     Total,
@@ -73,6 +76,10 @@ pub struct AppendTimes {
     pub topic: TopicId,
     /// That partition.
     pub partition: PartitionIndex,
+    /// The shard.
+    pub shard: ShardId,
+    /// The follower that the partition has waited for, or [`NodeId::NONE`].
+    pub follower: NodeId,
 }
 
 /// The stages that one request passed, with the time in each.
@@ -142,7 +149,7 @@ pub struct SlowRequest {
     pub api: &'static str,
     /// When it completed, in milliseconds since 1970.
     pub completed_ms: i64,
-    /// Its whole time.
+    /// Its whole time, without the wait of a long poll.
     pub total: Duration,
     /// Its stages, without [`Stage::Total`].
     pub stages: StageTimes,
@@ -156,6 +163,8 @@ pub struct SlowRequest {
     pub listener: Arc<str>,
     /// Produce: the partition that finished last.
     pub partition: Option<TopicPartition>,
+    /// Produce: the follower that acknowledged that partition last, or never did.
+    pub follower: Option<NodeId>,
     /// The first error in the response, or `NONE`.
     pub error: ErrorCode,
 }

@@ -249,6 +249,7 @@ impl Node for RealNode {
         let plan = NodePlan {
             // An admin listener makes the shards send further messages.
             report_interval: (self.index % 2 == 1).then_some(REPORT_INTERVAL),
+            recorder: Default::default(),
             sasl: Default::default(),
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),

@@ -25,6 +25,7 @@ mod partitioner;
 mod partitions;
 mod profiles;
 mod properties;
+pub mod recordings;
 pub mod requests;
 pub mod session;
 mod software;

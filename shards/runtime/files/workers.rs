@@ -10,6 +10,7 @@ use uring::{JobQueue, Slot};
 
 use super::disks::Disks;
 use super::jobs::{Job, JobResult};
+use super::waits::DiskWaits;
 use crate::context::MachineId;
 use crate::disk_queues::{DiskQueue, DiskQueues, QueueKind};
 use crate::settings::Settings;
@@ -41,6 +42,7 @@ struct Inbox {
     is_notified: AtomicBool,
     shared: Arc<Shared>,
     thread: usize,
+    waits: DiskWaits,
 }
 
 impl Workers {
@@ -60,7 +62,13 @@ impl Workers {
             pending: Vec::new(),
             batched: Vec::new(),
             waiting_first: Vec::new(),
-            inbox: Arc::new(Inbox { sender, is_notified: AtomicBool::new(false), shared, thread }),
+            inbox: Arc::new(Inbox {
+                sender,
+                is_notified: AtomicBool::new(false),
+                shared,
+                thread,
+                waits: DiskWaits::new(settings),
+            }),
         }
     }
 
@@ -147,6 +155,10 @@ impl Workers {
         }
     }
 
+    pub(super) fn waits(&self) -> &DiskWaits {
+        &self.inbox.waits
+    }
+
     /// The queue that closes the files opened in `queue`.
     pub(super) fn close_queue(&self, queue: DiskQueue) -> JobQueue {
         self.threads_of(DiskQueue { kind: QueueKind::Closes, ..queue })
@@ -173,15 +185,17 @@ impl Workers {
         let inbox = Arc::clone(&self.inbox);
         let tally = self.disks.tally(queue.disk, queue.kind);
         Box::new(move || {
-            let Inbox { sender, is_notified, shared, thread } = &*inbox;
+            let Inbox { sender, is_notified, shared, thread, waits } = &*inbox;
             if queue.kind == QueueKind::Reads && shared.is_terminated() {
                 return;
             }
-            let timed = tally.map(|tally| (tally, shared.clock().mono()));
+            let started = shared.clock().mono();
             let result = job(shared);
-            if let Some((tally, started)) = timed {
-                tally.add(shared.clock().mono().since(started));
+            let ended = shared.clock().mono();
+            if let Some(tally) = tally {
+                tally.add(ended.since(started));
             }
+            waits.record(ended, ended.since(started), queue.disk, queue.kind);
             // The core may have ended meanwhile.
             let _ = sender.send((queue, result));
             if !is_notified.swap(true, Ordering::AcqRel) {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Offset, ProducerId, Token};
+use base::{NodeId, Offset, ProducerId, Token};
 use commitlog::Durability;
 use shard_messages::Appended;
 
@@ -46,6 +46,9 @@ pub(super) enum Milestone {
 /// Takes the progress and the results of appends.
 pub(super) trait AckSink {
     fn reach(&mut self, cx: &Context<'_>, waiter: Waiter, milestone: Milestone);
+
+    /// The next result has waited for this follower.
+    fn replicated_by(&mut self, follower: NodeId);
 
     fn complete(&mut self, cx: &mut Context<'_>, waiter: Waiter, appended: Appended);
 }

@@ -468,7 +468,8 @@ impl ReplicaManager {
         // A follower that a deletion waits for may have stopped fetching.
         self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
         let (parked, logs) = (self.parked_requests(), self.storage.logs());
-        self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
+        let behind = |token, end| self.partitions.get(token)?.followers()?.furthest_behind(end);
+        self.produces.sweep(cx, &expired, &mut self.expiry, behind, |token, end| {
             if self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end) {
                 return Some(Milestone::Stored);
             }

@@ -496,8 +496,11 @@ impl Partition {
             debug_assert!(offset <= log.end_offset(), "the high watermark passes the log end");
             log.set_high_watermark(offset);
         }
-        if self.is_replicated() && self.followers.is_some() {
+        if self.is_replicated()
+            && let Some(leader) = &self.followers
+        {
             while let Some(ack) = self.acks.pop_replicated(log.high_watermark()) {
+                sink.replicated_by(leader.last_mover());
                 let error = match self.is_under_min_isr(log) {
                     true => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
                     false => ErrorCode::NONE,
@@ -661,6 +664,8 @@ mod tests {
 
     impl AckSink for Vec<(Waiter, Appended)> {
         fn reach(&mut self, _: &Context<'_>, _: Waiter, _: Milestone) {}
+
+        fn replicated_by(&mut self, _: NodeId) {}
 
         fn complete(&mut self, _: &mut Context<'_>, waiter: Waiter, appended: Appended) {
             self.push((waiter, appended));

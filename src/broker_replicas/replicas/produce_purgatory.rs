@@ -1,7 +1,8 @@
 //! Append requests that wait for the results of their partitions (`DelayedProduce`).
 
-use base::{Instant, Offset, Set, Slab, Spares, Token};
+use base::{Instant, NodeId, Offset, Set, ShardId, Slab, Spares, Token};
 use protocol::ErrorCode;
+use recording::SLOW_MIN;
 use shard_messages::{AppendRequest, AppendResult, Appended, PartitionKey, Progress, Reply};
 use telemetry::AppendTimes;
 
@@ -27,6 +28,8 @@ pub(super) struct ProducePurgatory {
     spare_parts: Spares<Part>,
     /// Every error of a batch passes through here, so none is missed.
     rejections: Rejections<PartitionKey>,
+    /// The follower that the latest replicated batch has waited for.
+    follower: NodeId,
 }
 
 #[derive(Debug)]
@@ -49,6 +52,8 @@ struct DelayedProduce {
     stored: Option<Instant>,
     /// The milestone in the last provisional times, and when they are to be repeated.
     announced: Option<(Option<Milestone>, Instant)>,
+    /// The follower that it was last seen to wait for.
+    follower: NodeId,
     /// Bytes of records that the home shard still charges to its memory budget.
     charged_bytes: usize,
 }
@@ -59,6 +64,7 @@ impl Default for ProducePurgatory {
             requests: Slab::new(PARKED_MAX),
             spare_parts: Spares::default(),
             rejections: Rejections::default(),
+            follower: NodeId::NONE,
         }
     }
 }
@@ -100,6 +106,7 @@ impl ProducePurgatory {
             written: None,
             stored: None,
             announced: None,
+            follower: NodeId::NONE,
             charged_bytes,
         };
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
@@ -130,6 +137,11 @@ impl ProducePurgatory {
         }
     }
 
+    #[inline]
+    pub(super) fn replicated_by(&mut self, follower: NodeId) {
+        self.follower = follower;
+    }
+
     pub(super) fn mark(&mut self, now: Instant, slot: Slot, milestone: Milestone) {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
         match milestone {
@@ -144,26 +156,33 @@ impl ProducePurgatory {
 
     /// Releases the memory of requests that wait only for followers, and times out the expired
     /// ones among them. Accepted records are never dropped, so the others stay charged and parked.
-    /// `reached` is the last milestone that a log has reached up to an offset.
+    /// `reached` is the last milestone that a log has reached up to an offset, and `behind` is a
+    /// follower that has not reached it.
     pub(super) fn sweep(
         &mut self,
         cx: &mut Context<'_>,
         expired: &Set<Requester>,
         expiry: &mut Expiry,
+        behind: impl Fn(Token, Offset) -> Option<NodeId>,
         reached: impl Fn(Token, Offset) -> Option<Milestone>,
     ) {
         let mut timed_out = Vec::new();
         for (token, delayed) in self.requests.iter_mut() {
             let unfinished =
                 delayed.parts.iter().filter_map(|Part { key, state, .. }| match state {
-                    PartState::Queued => Some((*key, None)),
-                    PartState::InLog(log, end) => Some((*key, reached(*log, *end))),
+                    PartState::Queued => Some((*key, None, None)),
+                    PartState::InLog(log, end) => {
+                        Some((*key, reached(*log, *end), Some((*log, *end))))
+                    }
                     PartState::Done(_) => None,
                 });
             debug_assert_eq!(unfinished.clone().count(), delayed.missing, "miscounted batches");
-            let (slowest, milestone) =
+            let (slowest, milestone, position) =
                 unfinished.min_by_key(|it| it.1).expect("a finished request is not parked");
-            if cx.setup.report_interval.is_some() {
+            let follower = position.and_then(|(log, end)| behind(log, end));
+            delayed.follower = follower.unwrap_or(NodeId::NONE);
+            let is_slow = cx.now.mono >= delayed.arrived + SLOW_MIN;
+            if is_slow {
                 delayed.announce(cx, slowest, milestone);
             }
             let is_stored = milestone == Some(Milestone::Stored);
@@ -173,9 +192,9 @@ impl ProducePurgatory {
             }
             match (is_stored, expired.contains(&delayed.requester)) {
                 (true, true) => timed_out.push(token),
-                (true, false) => {}
+                (true, false) if is_slow => {}
                 (false, true) => expiry.expire(cx.now.mono, delayed.requester),
-                (false, false) => expiry.schedule(cx.now.mono),
+                (_, false) => expiry.schedule(cx.now.mono),
             }
         }
         timed_out.into_iter().for_each(|token| self.complete(cx, token));
@@ -184,6 +203,10 @@ impl ProducePurgatory {
     #[inline(never)]
     fn complete(&mut self, cx: &mut Context<'_>, request: Token) {
         let delayed = self.requests.get_mut(request).expect("the request is parked");
+        let last = &delayed.parts[delayed.latest].state;
+        if delayed.missing == 0 && matches!(last, PartState::Done(it) if !it.error.is_error()) {
+            delayed.follower = self.follower;
+        }
         delayed.reply(cx, ErrorCode::REQUEST_TIMED_OUT);
         self.spare_parts.recycle(std::mem::take(&mut delayed.parts));
         self.requests.discard(request);
@@ -216,12 +239,22 @@ impl DelayedProduce {
             Some(Milestone::Stored) => (written, self.stored.unwrap_or(arrived)),
         };
         let PartitionKey { topic, partition } = key;
-        let times = AppendTimes { arrived, written, stored, done: never, topic, partition };
+        let (shard, follower) = (cx.setup.shard, self.follower);
+        let times = AppendTimes {
+            arrived,
+            written,
+            stored,
+            done: never,
+            topic,
+            partition,
+            shard,
+            follower,
+        };
         cx.reply(self.requester, Reply::Progress(Progress::Append(times)));
     }
 
     fn reply(&mut self, cx: &mut Context<'_>, unfinished: ErrorCode) {
-        let times = self.times(cx.now.mono);
+        let times = self.times(cx.now.mono, cx.setup.shard);
         let mut partitions = cx.mail.spares.appended.take();
         partitions.extend(self.parts.drain(..).map(|part| match part.state {
             PartState::Done(appended) => appended,
@@ -232,7 +265,7 @@ impl DelayedProduce {
     }
 
     /// A request that fails has spent the rest of its time in the stage that it did not finish.
-    fn times(&self, done: Instant) -> Option<AppendTimes> {
+    fn times(&self, done: Instant, shard: ShardId) -> Option<AppendTimes> {
         let unfinished = self.parts.iter().find(|part| !matches!(part.state, PartState::Done(_)));
         let Part { key: PartitionKey { topic, partition }, state: last, .. } =
             unfinished.or(self.parts.get(self.latest))?;
@@ -243,7 +276,8 @@ impl DelayedProduce {
             (written, stored) => (written.or(stored).unwrap_or(done), stored.unwrap_or(done)),
         };
         let (arrived, topic, partition) = (self.arrived, *topic, *partition);
-        Some(AppendTimes { arrived, written, stored, done, topic, partition })
+        let follower = self.follower;
+        Some(AppendTimes { arrived, written, stored, done, topic, partition, shard, follower })
     }
 }
 
@@ -267,7 +301,7 @@ mod tests {
         for reached in [None, Some(Milestone::Stored)] {
             assert!(shard.reply().is_none());
             let expired = expiry.take_due(Instant::FAR_FUTURE).unwrap();
-            purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| reached);
+            purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| None, |_, _| reached);
         }
         assert!(matches!(shard.reply(), Some((1, Reply::Progress(Progress::Parked { .. })))));
         assert_eq!(shard.appended(), [(1, ErrorCode::REQUEST_TIMED_OUT, -1)]);

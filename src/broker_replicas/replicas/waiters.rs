@@ -1,6 +1,6 @@
 //! Passes the progress and the results of a partition's appends to their waiters.
 
-use base::Token;
+use base::{NodeId, Token};
 use shard_messages::{AppendResult, Appended, OperationOutput, Reply};
 
 use super::acks::{AckSink, Milestone, Waiter};
@@ -23,6 +23,11 @@ impl AckSink for Waiters<'_> {
         if let Waiter::Produce(slot) = waiter {
             self.produces.mark(cx.now.mono, slot, milestone);
         }
+    }
+
+    #[inline]
+    fn replicated_by(&mut self, follower: NodeId) {
+        self.produces.replicated_by(follower);
     }
 
     #[inline(always)]

@@ -154,6 +154,10 @@ impl Handlers {
         self.requests.server().has_work()
     }
 
+    pub(crate) fn writable(&mut self, now: Instant, socket: SocketId) {
+        self.requests.server_mut().writable(now, socket);
+    }
+
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
         self.requests.disconnected(cx, socket);
         connection_notices::report_changes(cx, self.requests.server_mut());
@@ -218,6 +222,14 @@ impl Handlers {
         self.requests.server_mut().report(cx.now, cx.image)
     }
 
+    pub(crate) fn record(&mut self, setup: &Setup, image: Option<&Image>) {
+        self.requests.server_mut().record(&setup.budgets.recorder, setup.shard, image);
+    }
+
+    pub(crate) fn has_clients(&self, now: Instant) -> bool {
+        self.requests.server().has_clients(now)
+    }
+
     pub(crate) fn report_followers(&self, cx: &Context<'_>) -> Vec<FollowerConnection> {
         let is_broker = |node| cx.image.is_some_and(|image| image.broker(node).is_some());
         self.caches.sessions.report_followers().filter(|it| is_broker(it.node)).collect()
@@ -271,7 +283,7 @@ impl Handlers {
         id: Token,
         reply: Reply,
     ) {
-        if let Some(continuation) = self.requests.on_reply(id, &reply) {
+        if let Some(continuation) = self.requests.on_reply(cx.now.mono, id, &reply) {
             continuation.deliver(&mut self.exchange(cx, node, id), from, reply);
         }
     }

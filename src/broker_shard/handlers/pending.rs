@@ -180,10 +180,11 @@ impl<C> PendingRequests<C> {
 
     /// Accounts for a shard's final reply, and returns the continuation that is to handle it.
     #[inline]
-    pub(super) fn on_reply(&mut self, id: Token, reply: &Reply) -> Option<C> {
+    pub(super) fn on_reply(&mut self, now: Instant, id: Token, reply: &Reply) -> Option<C> {
         self.server.drop_hold(id);
         // The stages of a Produce are those of the owner that replies last.
         if let Reply::Append(AppendResult { times: Some(times), .. }) = reply
+            && self.server.is_timed(now, id)
             && !self.server.is_held(id)
         {
             self.server.set_append_times(id, *times);

@@ -29,10 +29,16 @@ impl Router {
         }
     }
 
+    /// A follower has no clients, but its leaders wait for it.
+    pub(crate) fn expects_requests(&self, now: Instant) -> bool {
+        self.handlers.has_clients(now) || self.busy_time.was_busy()
+    }
+
     pub(super) fn report_busy_time(&mut self, cx: &mut Context<'_>) {
         let connections = self.handlers.take_work(cx.now.mono);
         let foreign_work = self.replicas.take_foreign_work();
         let report = self.busy_time.attribute(&self.replicas, connections, foreign_work);
+        cx.setup.budgets.recorder.set_busy(cx.setup.shard, self.busy_time.recorded(&report));
         if cx.setup.data_shards > 1 && cx.setup.config.simple.corelane_shard_balancing_enable {
             cx.notify_move(Setup::PRIMARY, MoveNotice::Busy(report));
         }

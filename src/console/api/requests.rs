@@ -96,6 +96,7 @@ pub(super) fn slow(sample: &Sample, filter: &str) -> Value {
             "address": request.address.to_string(),
             "listener": &*request.listener,
             "partition": request.partition.as_ref().map(|it| shown(&it.to_string())),
+            "follower": request.follower.map(|it| it.0),
             "error": request.error.is_error().then(|| request.error.name()),
         })
     })

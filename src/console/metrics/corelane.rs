@@ -101,8 +101,8 @@ fn shards(out: &mut Exposition, sample: &Sample) {
         out.family(&format!("corelane_shard_{name}"), help, each);
     };
     of_threads("busy_seconds_total", "Time spent working.", |it| it.busy.as_secs_f64());
-    of_threads("stalls_total", "Turns of 50 ms or more.", |it| it.stalls as f64);
-    of_threads("stall_seconds_total", "Time in such turns.", |it| it.stalled.as_secs_f64());
+    of_threads("stalls_total", "Turns that took 50 ms or began that late.", |it| it.stalls as f64);
+    of_threads("stall_seconds_total", "Time in such stalls.", |it| it.stalled.as_secs_f64());
     of_threads("cold_reads_total", "Page cache misses of responses.", |it| it.cold_reads as f64);
     of_threads("cold_reads_postponed_total", "Such reads that yielded to producers.", |it| {
         it.cold_reads_postponed as f64

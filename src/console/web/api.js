@@ -212,6 +212,7 @@
  * @property {string} address
  * @property {string} listener
  * @property {string | null} partition
+ * @property {number | null} follower
  * @property {string | null} error
  */
 

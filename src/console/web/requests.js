@@ -75,10 +75,11 @@ function slowRequests(list) {
 }
 
 /** @param {SlowRequest} request */
-function longestStage({ stages }) {
+function longestStage({ stages, follower }) {
   const longest = stages.toSorted((one, other) => other.ms - one.ms)[0];
   const label = STAGES.find((it) => it.stage === longest?.stage)?.label;
-  return label ? `${label}, ${duration(longest?.ms)}` : "–";
+  const peer = label === "replication" && follower !== null ? ` to broker ${follower}` : "";
+  return label ? `${label}${peer}, ${duration(longest?.ms)}` : "–";
 }
 
 /**

@@ -4,7 +4,7 @@ use base::{Now, Token};
 use io_api::Part;
 use metadata::Image;
 use protocol::ErrorCode;
-use telemetry::{AppendTimes, ListenerReport, MemoryReport, ServerReport};
+use telemetry::{ListenerReport, MemoryReport, ServerReport};
 
 use super::Server;
 use crate::error_codes::{self, ErrorCodes};
@@ -33,13 +33,6 @@ impl<S: Default> Server<S> {
     /// Starts to measure requests. Without it, reports have no APIs and no slow requests.
     pub fn enable_metrics(&mut self) {
         self.metrics.enable();
-    }
-
-    /// Divides a Produce request's time into stages.
-    pub fn set_append_times(&mut self, request: Token, times: AppendTimes) {
-        if let Some(entry) = self.requests.get(request) {
-            self.metrics.set_append_times(entry.trace, times);
-        }
     }
 
     /// Counts the errors of a response that is about to go to [`Server::respond`].

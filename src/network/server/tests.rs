@@ -2,19 +2,22 @@ mod borrowing;
 mod brokers;
 mod moving;
 mod reporting;
+mod timing;
 
 use base::{Random, SortedMap};
 use io_api::Effect;
 use protocol::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
     EndTxnRequest, FetchRequest, HeartbeatRequest, LeaveGroupRequest, MetadataRequest,
-    OffsetCommitRequest, ProduceRequest, WriteTxnMarkersRequest, encode_request, encode_response,
+    OffsetCommitRequest, ProduceRequest, ShareFetchRequest, WriteTxnMarkersRequest, encode_request,
+    encode_response,
 };
 
 use super::*;
 
 const MB: usize = 1 << 20;
-const APIS: [&ApiDescriptor; 11] = [
+const APIS: [&ApiDescriptor; 12] = [
+    &crate::descriptor!(ShareFetchRequest, Partitions, Fetch, Anyone),
     &crate::descriptor!(LeaveGroupRequest, Coordinator, Group, Anyone),
     &crate::descriptor!(HeartbeatRequest, Coordinator, Heartbeat, Anyone),
     &crate::descriptor!(OffsetCommitRequest, Coordinator, Group, Anyone, |_, _| Default::default()),

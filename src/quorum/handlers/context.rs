@@ -9,6 +9,7 @@ use controller::{Params, Route};
 use metadata::Image;
 use protocol::ApiKey;
 use raft::Raft;
+use recording::Recorder;
 
 use crate::active::ActiveController;
 use crate::raft_driver::RaftDriver;
@@ -23,6 +24,8 @@ pub(super) struct LocalContext<'a> {
     pub(super) image: &'a Image,
     /// False while `image` may be far behind the cluster.
     pub(super) has_caught_up: bool,
+    /// With the node's number of data shards.
+    pub(super) recorder: &'a (Recorder, u16),
     pub(super) log_levels: &'a mut Arc<LogLevels>,
 }
 
@@ -40,6 +43,7 @@ pub(super) struct WriteContext<'a> {
     pub(super) active: &'a mut ActiveController,
     pub(super) driver: &'a mut RaftDriver,
     pub(super) random: &'a mut Random,
+    pub(super) recorder: &'a (Recorder, u16),
     pub(super) log_levels: &'a mut Arc<LogLevels>,
 }
 
@@ -64,6 +68,7 @@ impl WriteContext<'_> {
             raft: self.driver.raft(),
             image: self.driver.timeline().stable(),
             has_caught_up: true,
+            recorder: self.recorder,
             log_levels: self.log_levels,
         }
     }

@@ -5,9 +5,10 @@ use base::{Now, Uuid};
 use metadata::Controller;
 use protocol::describe_cluster_response::DescribeClusterBroker;
 use protocol::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
+use protocol::extensions::RECORDING_TAG;
 use protocol::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
-    ErrorCode, Str,
+    ApiKey, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
+    DescribeQuorumResponse, ErrorCode, RequestFrame, Str,
 };
 use raft::Progress;
 
@@ -26,6 +27,13 @@ pub(super) fn cluster(
     request: &DescribeClusterRequest,
     version: i16,
 ) -> DescribeClusterResponse {
+    let (recorder, data_shards) = cx.recorder;
+    let recording = network::describe_recording(request, cx.access, |query| {
+        query.run(recorder, cx.params.node.0, *data_shards, cx.now.wall_ms)
+    });
+    if let Some(response) = recording {
+        return response;
+    }
     if request.endpoint_type != CONTROLLERS {
         let error_code = match request.endpoint_type {
             // Version 0 always requests brokers, and predates the specific error code.
@@ -59,6 +67,12 @@ pub(super) fn cluster(
         brokers: controllers.filter_map(|controller| described(controller)).collect(),
         ..DescribeClusterResponse::default()
     }
+}
+
+/// A recording is needed most when nothing commits, so such a request must not wait for that.
+pub(super) fn is_for_recording(frame: &RequestFrame) -> bool {
+    let has_tag = |it: DescribeClusterRequest| it.unknown_tags.get(RECORDING_TAG).is_some();
+    frame.api_key == Some(ApiKey::DescribeCluster) && frame.body().is_ok_and(has_tag)
 }
 
 /// The state of the quorum as its leader sees it.

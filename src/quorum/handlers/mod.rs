@@ -18,6 +18,7 @@ use base::{LogLevels, Now, Random};
 use controller::{Params, Proposal, Route};
 use network::{ApiDescriptor, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
+use recording::Recorder;
 use shard_messages::QuorumRequest;
 
 use crate::active::decision::Decision;
@@ -70,6 +71,8 @@ pub(crate) struct Handlers {
     audit: AuditLog,
     random: Random,
     log_levels: Arc<LogLevels>,
+    /// With the node's number of data shards.
+    recorder: (Recorder, u16),
 }
 
 impl Handlers {
@@ -80,6 +83,7 @@ impl Handlers {
             audit: AuditLog::default(),
             random,
             log_levels: Arc::clone(&params.log_levels),
+            recorder: (params.recorder.clone(), params.data_shards),
         }
     }
 
@@ -132,6 +136,7 @@ impl Handlers {
                 raft: driver.raft(),
                 image: driver.timeline().stable(),
                 has_caught_up,
+                recorder: &self.recorder,
                 log_levels: &mut self.log_levels,
             };
             return handle(&mut cx, frame);
@@ -179,6 +184,7 @@ impl Handlers {
             active,
             driver,
             random: &mut self.random,
+            recorder: &self.recorder,
             log_levels: &mut self.log_levels,
         };
         match dispatch(&mut cx, frame) {

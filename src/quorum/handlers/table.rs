@@ -235,6 +235,7 @@ pub(super) fn entry(frame: &RequestFrame) -> Result<Entry, String> {
 pub(super) fn find(frame: &RequestFrame) -> Result<Entry, String> {
     Ok(match entry(frame)? {
         (api, WriteOrNode { node, is_for_node, .. }) if is_for_node(frame) => (api, Node(node)),
+        (api, Read(handle)) if describe::is_for_recording(frame) => (api, Node(handle)),
         entry => entry,
     })
 }

@@ -2,16 +2,18 @@
 
 mod changes;
 mod demotions;
+mod history;
 mod placement;
 
 use std::sync::Arc;
 
 use acl::Authorizer;
-use base::{ClusterTime, LogLevels, Offset, ShardId, Token, Uuid};
+use base::{ClusterTime, Duration, Instant, LogLevels, NodeId, Offset, ShardId, Token, Uuid};
 use io_api::{Effect, Effects};
 use metadata::{Image, TopicChange};
 use raft::Raft;
-use shard_messages::{Message, MoveNotice, Published, Request};
+use recording::{Entry, Partition, Recorder};
+use shard_messages::{Message, MoveNotice, Published, Request, ShardMove};
 
 use crate::params::QuorumParams;
 use changes::Event;
@@ -27,6 +29,9 @@ pub(crate) struct Publisher {
     log_levels: Arc<LogLevels>,
     is_electing: bool,
     time: ClusterTime,
+    recorder: Recorder,
+    /// The leader of the quorum in the previous turn.
+    leader: NodeId,
 }
 
 impl Publisher {
@@ -39,6 +44,8 @@ impl Publisher {
             log_levels: Arc::clone(&params.log_levels),
             is_electing: false,
             time: ClusterTime::default(),
+            recorder: params.recorder.clone(),
+            leader: NodeId::NONE,
         }
     }
 
@@ -64,13 +71,17 @@ impl Publisher {
 
     /// Adopts a committed image: logs what changed, and assigns new replicas to shards and to
     /// `directories`.
-    pub(crate) fn update(&mut self, image: &Arc<Image>, directories: &[Uuid]) {
+    pub(crate) fn update(&mut self, now: Instant, image: &Arc<Image>, directories: &[Uuid]) {
         self.authorizer.update(image.acls());
         let previous = self.image.replace(Arc::clone(image));
         let before = previous.clone().unwrap_or_default();
         let topics = image.topics_changed_since(&before);
         demotions::log_changes(&before, image);
         changes::between(previous.as_deref(), image, &topics).iter().for_each(Event::log);
+        if previous.is_some() {
+            let entries = history::between(now, &before, image, &topics);
+            entries.into_iter().for_each(|entry| self.recorder.add(entry));
+        }
         for change in &topics {
             if let TopicChange::Removed(topic) = change {
                 self.placer.remove(topic, image.provenance().last_offset);
@@ -91,7 +102,12 @@ impl Publisher {
     }
 
     /// Runs the moves of partitions between shards. Returns whether the placement has changed.
-    pub(crate) fn on_move(&mut self, notice: &MoveNotice, effects: &mut Effects<Message>) -> bool {
+    pub(crate) fn on_move(
+        &mut self,
+        now: Instant,
+        notice: &MoveNotice,
+        effects: &mut Effects<Message>,
+    ) -> bool {
         match *notice {
             MoveNotice::Propose(key, target) => {
                 if let Some(change) = self.placer.start_move(key, target) {
@@ -99,7 +115,13 @@ impl Publisher {
                     effects.request(target, Message::Request { id: Token::NONE, body });
                 }
             }
-            MoveNotice::Adopted => self.placer.on_adopted(),
+            MoveNotice::Adopted => {
+                let ShardMove { key, source: ShardId(from), target: ShardId(to) } =
+                    self.placer.on_adopted();
+                let topic = self.image().and_then(|image| image.topic_name(key.topic));
+                let partition = Partition::new(topic, key.partition);
+                self.record(now, recording::Event::ShardMove { partition, from, to });
+            }
             MoveNotice::Ended => self.placer.end_move(),
             _ => base::unexpected(notice),
         }
@@ -121,7 +143,12 @@ impl Publisher {
     }
 
     /// Returns whether an election has begun or ended for this node.
-    pub(crate) fn track_election(&mut self, raft: &Raft) -> bool {
+    pub(crate) fn track_election(&mut self, now: Instant, raft: &Raft) -> bool {
+        let leader = raft.election().leader;
+        // A starting node only discovers the leader.
+        if std::mem::replace(&mut self.leader, leader) != leader && self.image.is_some() {
+            self.record(now, recording::Event::ControllerChange { leader: leader.0 });
+        }
         let is_electing = !raft.has_live_leader() && raft.is_voter();
         std::mem::replace(&mut self.is_electing, is_electing) != is_electing
     }
@@ -129,6 +156,11 @@ impl Publisher {
     /// Returns whether it has changed.
     pub(crate) fn set_time(&mut self, time: ClusterTime) -> bool {
         std::mem::replace(&mut self.time, time) != time
+    }
+
+    /// Adds a change of state to the flight recorder.
+    pub(crate) fn record(&self, now: Instant, event: recording::Event) {
+        self.recorder.add(Entry::new(now, Duration::ZERO, event));
     }
 
     /// Posts the current state to every data shard, once there is an image.

@@ -91,8 +91,10 @@ impl ShardPlacer {
     }
 
     /// The target of the running move owns the partition.
-    pub(super) fn on_adopted(&mut self) {
-        self.placement.move_partition(self.moving.expect("a move is running"));
+    pub(super) fn on_adopted(&mut self) -> ShardMove {
+        let change = self.moving.expect("a move is running");
+        self.placement.move_partition(change);
+        change
     }
 
     pub(super) fn end_move(&mut self) {

@@ -19,6 +19,7 @@ from pathlib import Path
 NONE = -1
 DIGITS = 20
 JOURNAL_PAGE_BYTES = 4096
+RECORDER_SLOT_BYTES = 8192
 SNAPSHOT_VERSION = 1
 UNIT = {1: "b", 2: "h", 4: "i", 8: "q"}
 
@@ -470,12 +471,22 @@ def check_journal(page, path):
         assert sum(it.size for it in Log(page, 0, 0).batches(bytes(log), base)) == len(log), path
 
 
+def check_recorder(page, path):
+    header, data = page.layout(".flight-recorder"), path.read_bytes()
+    assert len(data) % RECORDER_SLOT_BYTES == 0, f"{path}: a partial slot"
+    for start in range(0, len(data), RECORDER_SLOT_BYTES):
+        slot = data[start:start + RECORDER_SLOT_BYTES]
+        *_, length = header.read(slot, 0)
+        assert slot.startswith(b"CFR1") and not any(slot[header.size + length:]), f"{path}: {start}"
+
+
 READERS = {
     ".log": check_log, ".checkpoint": check_log, ".index": check_index, ".timeindex": check_index,
     ".txnindex": check_aborted, ".snapshot": check_snapshot, ".metadata": check_topic_id,
     ".properties": check_properties, "leader-epoch-checkpoint": check_epochs,
     "quorum-state": check_quorum_state, "committed-offset-checkpoint": check_committed,
     ".kafka_cleanshutdown": check_clean, ".journal": check_journal,
+    ".flight-recorder": check_recorder,
     **dict.fromkeys(
         [".lock", *(f".reserve.{index}" for index in range(4))],
         lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),

@@ -53,14 +53,18 @@ fn each_wait_is_in_its_own_stage() {
         let (request, _) = harness.pending.pop_front().unwrap();
         let [arrived, written, stored, done] = times.map(at);
         let (topic, partition) = (Uuid::ZERO, PartitionIndex(0));
-        let times = AppendTimes { arrived, written, stored, done, topic, partition };
+        let (shard, follower) = (ShardId(0), base::NodeId(2));
+        let times =
+            AppendTimes { arrived, written, stored, done, topic, partition, shard, follower };
         harness.server.set_append_times(request, times);
         harness.now = at(63);
         harness.respond(request, b"ab");
         harness.settle();
+        harness.server.writable(at(100), socket);
         harness.server.sent(at(100), socket, 1);
         assert!(report(&mut harness).apis.is_empty(), "a byte is unsent");
         harness.now = at(127);
+        harness.server.writable(at(127), socket);
         harness.server.sent(at(127), socket, 1);
         assert_eq!(slowest(&mut harness), expected);
     }
@@ -88,6 +92,19 @@ fn a_pipelined_request_queues_from_the_read_that_completed_it() {
     let slow = report(&mut harness).slow_requests;
     let queued: Vec<_> = slow.iter().map(|it| it.stages[0].1.as_millis()).collect();
     assert_eq!(queued, [0, 480, 470, 10]);
+}
+
+#[test]
+fn a_response_behind_a_slow_one_is_queued() {
+    let mut harness = measuring();
+    harness.connect(&[produce(1, 0), produce(1, 0)]);
+    harness.settle();
+    harness.respond(harness.pending[1].0, b"r");
+    harness.now = at(500);
+    harness.respond(harness.pending[0].0, b"r");
+    harness.settle();
+    let second = &report(&mut harness).slow_requests[1];
+    assert_eq!(second.stages[0], (RequestStage::Queue, Duration::from_millis(500)));
 }
 
 #[test]

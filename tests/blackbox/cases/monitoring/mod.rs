@@ -6,6 +6,7 @@ mod console;
 mod listener;
 mod outlook;
 mod prometheus;
+mod recorder;
 mod stages;
 
 use std::io::{Read, Write};

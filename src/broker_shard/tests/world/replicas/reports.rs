@@ -78,12 +78,34 @@ fn a_slow_write_is_in_the_append_stage() {
 }
 
 #[test]
-fn a_paused_follower_is_in_the_replication_stage() {
+fn a_paused_follower_is_named_in_the_replication_stage() {
+    // The shorter pause ends before the first sweep of the parked requests.
+    for (distance, delay) in [(1, DELAY), (2, DELAY), (1, DELAY / 10), (2, DELAY / 10)] {
+        let (mut world, leader) = Brokers::reporting();
+        let follower = (leader + distance) % NODES;
+        world.fake.pause(follower, delay);
+        assert_eq!(world.produce("slow"), Some(0));
+        let request = assert_slow_in(&world.report(leader), Stage::Replication, delay);
+        assert_eq!(
+            (request.error, request.follower),
+            (ErrorCode::NONE, Some(NodeId(id_of(follower))))
+        );
+    }
+}
+
+#[test]
+fn a_follower_that_leaves_the_isr_is_named() {
     let (mut world, leader) = Brokers::reporting();
-    world.fake.pause((leader + 1) % NODES, DELAY);
-    assert_eq!(world.produce("slow"), Some(0));
-    let request = assert_slow_in(&world.report(leader), Stage::Replication, DELAY);
-    assert_eq!(request.error, ErrorCode::NONE);
+    let (follower, socket) = ((leader + 1) % NODES, world.fake.connect(leader, PORT));
+    world.fake.pause(follower, 2 * DELAY);
+    let request = client::produce("t", 0, crate::batch(&["slow"]));
+    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, ..request };
+    world.fake.send(socket, encode_request(7, None, 9, &request).unwrap().into_bytes());
+    world.pause(DELAY);
+    world.crash(follower);
+    let report = world.report(leader);
+    let request = report.slow_requests()[0];
+    assert_eq!((request.error, request.follower), (ErrorCode::NONE, Some(NodeId(id_of(follower)))));
 }
 
 #[test]
@@ -118,7 +140,8 @@ fn a_produce_that_its_client_abandons_names_its_stage_and_partition() {
         world.fake.send(socket, encode_request(7, None, 9, &request).unwrap().into_bytes());
         world.pause(DELAY);
         world.fake.close(socket, false);
-        assert_slow_in(&world.report(leader), stage, DELAY);
+        let follower = (stage == Stage::Replication).then_some(NodeId(id_of((leader + 1) % NODES)));
+        assert_eq!(assert_slow_in(&world.report(leader), stage, DELAY).follower, follower);
         world.pause(3 * stall);
         assert_eq!(world.fake.held(leader), [], "{stage:?}");
     }
@@ -143,6 +166,7 @@ fn a_timeout_and_the_retry_after_it_are_in_the_replication_stage() {
     for request in slow {
         let longest = request.stages.iter().max_by_key(|(_, time)| *time).expect("it has stages");
         assert_eq!((longest.0, request.error), (Stage::Replication, ErrorCode::REQUEST_TIMED_OUT));
+        assert_eq!(request.follower, Some(NodeId(id_of((leader + 1) % NODES))));
     }
     assert_eq!(report.topics()["t"].messages_in, 1, "a duplicate is not counted");
 }

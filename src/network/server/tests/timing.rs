@@ -1,0 +1,93 @@
+//! Which requests reach the flight recorder, with and without metrics.
+
+use recording::{Event, Stages};
+
+use super::*;
+
+const DELAY: Duration = Duration::from_millis(300);
+
+/// Runs `scenario` once these requests have arrived. Expects the API, the count and the times in
+/// `queue`, `process` and `send` of each entry.
+#[track_caller]
+fn check(input: &[Bytes], expected: &[&str], scenario: impl Fn(&mut Harness, SocketId)) {
+    for has_metrics in [false, true] {
+        let mut harness = Harness::new(64 * MB);
+        if has_metrics {
+            harness.server.enable_metrics();
+        }
+        let socket = harness.connect(input);
+        harness.settle();
+        scenario(&mut harness, socket);
+        harness.settle();
+        while let Some((request, _)) = harness.pending.pop_front() {
+            harness.respond(request, b"r");
+            harness.settle();
+        }
+        let metrics = &mut harness.server.metrics;
+        assert_eq!((harness.started, metrics.open_traces()), (input.len(), 0));
+        let entries = std::iter::from_fn(|| metrics.next_unrecorded(ShardId(0), None)).map(|it| {
+            let Event::Request(request) = it.event else { panic!("{it:?}") };
+            let Stages { queue, process, send, .. } = request.stages;
+            assert_eq!(queue + process + send, it.duration_ms);
+            format!("{} x{}: {queue} {process} {send}", request.api, it.count)
+        });
+        assert_eq!(Vec::from_iter(entries), expected, "with metrics: {has_metrics}");
+    }
+}
+
+fn respond(harness: &mut Harness) {
+    let (request, _) = harness.pending.pop_front().unwrap();
+    harness.respond(request, b"r");
+}
+
+#[test]
+fn slow_and_abandoned_requests_are_recorded_and_similar_ones_are_counted() {
+    check(&[metadata()], &[], |it, _| it.advance(Duration::from_millis(19)));
+    let expected = ["Metadata x2: 300 0 0", "Metadata x1: 0 300 0"];
+    check(&[metadata(), metadata(), metadata()], &expected, |it, _| it.advance(DELAY));
+    check(&[metadata()], &expected[1..], |harness, socket| {
+        harness.advance(DELAY);
+        harness.disconnect(socket);
+    });
+}
+
+#[test]
+fn only_a_full_socket_is_blamed_on_the_client() {
+    for (is_full, expected) in [(false, "Metadata x1: 0 300 0"), (true, "Metadata x1: 0 0 300")] {
+        check(&[metadata()], &[expected], |harness, socket| {
+            respond(harness);
+            harness.now = harness.now + DELAY;
+            if is_full {
+                harness.server.writable(harness.now, socket);
+            }
+        });
+    }
+}
+
+#[test]
+fn neither_a_long_poll_nor_the_request_behind_it_is_slow() {
+    for poll in
+        [frame("c", &FetchRequest::default(), 0), frame("c", &ShareFetchRequest::default(), 0)]
+    {
+        check(&[poll, metadata()], &[], |it, _| it.advance(DELAY));
+    }
+    let poll = frame("c", &FetchRequest::default(), 0);
+    check(&[poll], &["FetchConsumer x1: 0 0 300"], |harness, socket| {
+        harness.client(socket).never_reads = true;
+        harness.advance(DELAY);
+        respond(harness);
+        harness.advance(DELAY);
+        harness.disconnect(socket);
+    });
+}
+
+#[test]
+fn the_delay_of_a_quota_is_no_part_of_the_next_request() {
+    check(&[frame("admin", &CreateTopicsRequest::default(), 0), metadata()], &[], |harness, _| {
+        let response = CreateTopicsResponse { throttle_time_ms: 300, ..Default::default() };
+        let response = encode_response::<CreateTopicsRequest>(1, 7, &response).unwrap();
+        let (request, _) = harness.pending.pop_front().unwrap();
+        harness.server.respond_throttled(harness.now, request, response.into_bytes());
+        harness.advance(DELAY);
+    });
+}

@@ -1,0 +1,80 @@
+//! Decides which requests are traced, and passes the slow ones to the flight recorder.
+//!
+//! Without metrics, a request gets its trace only once it is known to be slow.
+
+use base::{Duration, Instant, ShardId, Token};
+use io_api::SocketId;
+use metadata::Image;
+use recording::{Recorder, SLOW_MIN};
+use telemetry::AppendTimes;
+
+use super::{Entry, Server};
+use crate::metrics::{Delivery, Kind, RequestMetrics, Trace};
+
+/// For how long after a client's request the next one is expected.
+const CLIENT_TIME: Duration = Duration::from_secs(5);
+
+impl<S: Default> Server<S> {
+    /// Whether the request needs [`Server::set_append_times`].
+    #[inline]
+    pub fn is_timed(&self, now: Instant, request: Token) -> bool {
+        self.requests.get(request).is_some_and(|it| it.trace != Token::NONE || it.is_slow(now))
+    }
+
+    /// Divides a Produce request's time into stages.
+    pub fn set_append_times(&mut self, request: Token, times: AppendTimes) {
+        if let Some(entry) = self.requests.get_mut(request) {
+            entry.ensure_trace(&mut self.metrics);
+            self.metrics.set_append_times(entry.trace, times);
+        }
+    }
+
+    /// For [`io_api::Machine::on_writable`].
+    pub fn writable(&mut self, now: Instant, socket: SocketId) {
+        if let Some(it) = self.by_socket.get(&socket).and_then(|it| self.connections.get_mut(*it)) {
+            it.count_blocked_time(now);
+        }
+    }
+
+    /// Whether a client has sent a request in the last seconds.
+    pub fn has_clients(&self, now: Instant) -> bool {
+        self.metrics.last_client_request().is_some_and(|at| now < at + CLIENT_TIME)
+    }
+
+    /// Gives the recorder what has happened since the last call. `image` names the topics.
+    pub fn record(&mut self, recorder: &Recorder, shard: ShardId, image: Option<&Image>) {
+        while let Some(entry) = self.metrics.next_unrecorded(shard, image) {
+            recorder.add(entry);
+        }
+    }
+}
+
+impl<S> Entry<S> {
+    /// Its handler has responded, or its client has gone.
+    #[inline(always)]
+    pub(super) fn end(&mut self, now: Instant, metrics: &mut RequestMetrics) -> Delivery {
+        if self.is_slow(now) && !self.kind().is_long_poll() {
+            self.ensure_trace(metrics);
+        }
+        Delivery { kind: Some(self.kind()), trace: self.trace, queued: now, blocked_nanos: 0 }
+    }
+
+    /// A request that was not admitted at once has a trace already.
+    #[inline(never)]
+    pub(super) fn ensure_trace(&mut self, metrics: &mut RequestMetrics) {
+        if self.trace == Token::NONE && self.state.is_some() {
+            let at = self.context.received_at;
+            self.trace = metrics.insert(Trace::new(self.kind(), &self.context.client, at, at));
+        }
+    }
+
+    #[inline]
+    fn is_slow(&self, now: Instant) -> bool {
+        now >= self.context.received_at + SLOW_MIN
+    }
+
+    #[inline]
+    fn kind(&self) -> Kind {
+        Kind { key: self.context.api.key, class: self.account.class }
+    }
+}

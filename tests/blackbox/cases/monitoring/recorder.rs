@@ -1,0 +1,83 @@
+//! The flight recorder of nodes without an admin listener, read over the Kafka protocol.
+
+use std::fs;
+use std::time::Duration;
+
+use client::{ClientSettings, Session, recordings, requests};
+use recording::{Event, FILE_NAME, Recordings, StallKind};
+
+use super::*;
+use crate::stalled_disk::Paused;
+
+fn collect(broker: &Broker) -> Recordings {
+    let mut session = Session::new(vec![broker.address()], ClientSettings::default());
+    recordings::collect(&mut session, 0..i64::MAX, Duration::from_secs(60)).expect("the nodes")
+}
+
+fn count(broker: &Broker, is_wanted: &dyn Fn(&Event) -> bool) -> usize {
+    let all = collect(broker).nodes.into_iter().flat_map(|it| it.entries);
+    all.filter(|it| is_wanted(&it.event)).count()
+}
+
+#[test]
+fn a_paused_follower_is_in_its_own_recording_and_its_leaders_also_after_a_crash() {
+    if is_kafka() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, 2, &[("broker.session.timeout.ms", "60000")]);
+    let (ids, controllers) = (cluster.ids(), cluster.controllers());
+    let brokers = Vec::from_iter(ids.iter().copied().filter(|it| !controllers.contains(it)));
+    let (leader, follower) = (brokers[0], brokers[1]);
+    let admin = cluster.node(leader).client();
+    admin.create_assigned_topic(TOPIC, &[&brokers], &[]);
+    admin.produce(TOPIC, 0, &["private"]);
+    let paused = Paused::new(cluster.node(follower).pid());
+    let (leader, batch) = (cluster.node(leader), Batch::default().encode());
+    let mut request = requests::produce(TOPIC, 0, -1, batch);
+    request.timeout_ms = 700;
+    leader.connection().call_at(8, &request).expect("a response");
+    drop(paused);
+
+    let names_follower = |event: &Event| {
+        let expected = (Some(follower), ErrorCode::REQUEST_TIMED_OUT.0);
+        matches!(event, Event::Request(it) if (it.follower, it.error) == expected)
+    };
+    await_that("the follower is named", || count(leader, &names_follower) == 1);
+    await_that("every node answers, and the follower has noticed its pause", || {
+        let nodes = collect(leader).nodes;
+        let mut own = nodes.iter().filter(|it| it.node == follower).flat_map(|it| &it.entries);
+        nodes.len() == ids.len()
+            && own
+                .any(|it| matches!(it.event, Event::Stall { kind, .. } if kind != StallKind::Busy))
+    });
+    let path = leader.data().join(FILE_NAME);
+    await_that("the request is saved", || saved(&path, brokers[0]).iter().any(names_follower));
+    leader.kill();
+    assert!(!String::from_utf8_lossy(&fs::read(path).unwrap()).contains("private"));
+    leader.start_and_wait();
+    await_that("the request is restored", || count(leader, &names_follower) == 1);
+}
+
+fn saved(path: &std::path::Path, node: i32) -> Vec<Event> {
+    let (mut file, recorder) = (fs::File::open(path).unwrap(), recording::Recorder::default());
+    let read = |_, slot: &mut [u8]| file.read_exact(slot).is_ok();
+    recording::FileRing::load(recorder.clone(), (blackbox::CLUSTER_ID, node), read);
+    let page = recording::Query::ALL.run(&recorder, node, 0, 0);
+    page.entries().unwrap().into_iter().map(|it| it.event).collect()
+}
+
+#[test]
+fn a_hung_disk_is_recorded_and_readable_while_it_holds_the_recorders_file() {
+    if is_kafka() {
+        return;
+    }
+    let mut broker = Broker::on_faultfs(&[], env!("CARGO_BIN_EXE_faultfs"), 256 << 20);
+    let mut client = broker.connection();
+    let [.., disk] = broker.faultfs().wrapper();
+    let _paused = Paused::new(disk.parse().unwrap());
+    await_that("the wait for the metadata log is recorded", || {
+        let read = recordings::read(&mut client, 0..i64::MAX, std::time::Instant::now());
+        let mut entries = read.expect("a recording").entries.into_iter();
+        entries.any(|it| matches!(it.event, Event::DiskWait { .. }) && it.duration_ms >= 500)
+    });
+}
