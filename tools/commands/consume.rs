@@ -100,7 +100,8 @@ impl Options {
         let topic = Str::from(&*self.topic);
         let mut consumer = Consumer {
             starts: indexed().map(|(index, it)| (index, it.offset)).collect(),
-            ends: self.is_bounded().then(|| indexed().map(|(index, it)| (index, it.end)).collect()),
+            ends: indexed().map(|(index, it)| (index, it.end)).collect(),
+            is_bounded: self.is_bounded(),
             follows_new_partitions: self.partition.is_empty() && !self.is_bounded(),
             printed: Offsets::new(),
             search,
@@ -145,7 +146,9 @@ impl Options {
 struct Consumer<'a> {
     /// Apply where the group has no committed offset.
     starts: Offsets,
-    ends: Option<Offsets>,
+    /// The end offsets when the command began.
+    ends: Offsets,
+    is_bounded: bool,
     follows_new_partitions: bool,
     /// The offset after the last record that reached standard output, or that did not match.
     printed: Offsets,
@@ -162,9 +165,7 @@ impl Consumer<'_> {
         }
         while !stop.load(Ordering::Relaxed) && !self.printer.is_done() {
             self.update_assignment()?;
-            if self.ends.is_some() && self.fetcher.is_done()
-                || self.search.reached_limit().is_some()
-            {
+            if self.is_bounded && self.fetcher.is_done() || self.search.reached_limit().is_some() {
                 return self.conclude();
             }
             let mut written = Vec::new();
@@ -194,7 +195,11 @@ impl Consumer<'_> {
 
     /// Fails if a limit has ended a search early, so that no output cannot pass for no match.
     fn conclude(&self) -> Result<()> {
-        let Some(ends) = &self.ends else { return Ok(()) };
+        // A member that only consumes for a while leaves the rest to its group.
+        if self.member.is_some() && !self.is_bounded && !self.search.has_filter() {
+            return Ok(());
+        }
+        let ends = &self.ends;
         let open = self.printed.iter().filter(|(index, _)| !self.search.is_past_end(**index));
         let unread = open.map(|(index, next)| ends.get(index).map_or(0, |end| (end - next).max(0)));
         let unread = unread.sum::<i64>() as usize;
@@ -230,7 +235,8 @@ impl Consumer<'_> {
     }
 
     fn assign(&mut self, index: i32, start: i64) {
-        let end = self.ends.as_ref().map_or(i64::MAX, |ends| ends.get(&index).map_or(0, |it| *it));
+        let end =
+            if self.is_bounded { self.ends.get(&index).map_or(0, |it| *it) } else { i64::MAX };
         self.fetcher.add(index, start..end);
         self.printed.insert(index, start);
     }

@@ -81,6 +81,7 @@ pub(super) fn searches(it: &Fixture) {
     let pretty = "consume events -e -k User-5 --pretty";
     assert_eq!(it.rows(pretty, "", "{key} {value_json}"), [r#"User-5 {"day":5,"tags":[]}"#]);
     it.fails("consume events -e -k none --max-bytes 1", "stopped at --max-bytes with ");
+    it.fails("consume events --from-beginning -k none --max-bytes 1", "stopped at --max-bytes");
     it.fails("consume events --from-time 1h --until-time 2h", "must be later than the start");
     it.fails("consume events -H =text", "NAME or NAME=TEXT");
     it.ok("consume events --max-time 1ms").prints("");
