@@ -28,8 +28,8 @@ pub struct ConnectionOptions {
     #[arg(short, long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(value_parser = parse_address)]
     pub bootstrap_server: Vec<String>,
-    /// Kafka client properties: bootstrap.servers, security.protocol, ssl.*, sasl.*, client.id and
-    /// config.providers [env: CORELANE_COMMAND_CONFIG].
+    /// Client properties of Java or librdkafka: bootstrap.servers, security.protocol, ssl.*,
+    /// sasl.*, client.id and config.providers [env: CORELANE_COMMAND_CONFIG].
     #[arg(long, global = true, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// Use the client properties that `corelane profile` has saved under this name [env:

@@ -38,7 +38,7 @@ pub(crate) fn read_body<R: Request>(body: &mut Reader, version: i16) -> Result<R
 }
 
 /// The correlation id, and a reader at the start of the body.
-pub(crate) fn read_header(api: ApiKey, version: i16, frame: Bytes) -> Result<(i32, Reader)> {
+pub fn read_header(api: ApiKey, version: i16, frame: Bytes) -> Result<(i32, Reader)> {
     let mut reader = Reader::new(frame);
     let header = ResponseHeader::decode(&mut reader, api.response_header_version(version));
     Ok((header.map_err(|error| Error::decode(error).context(api))?.correlation_id, reader))

@@ -12,6 +12,7 @@ use base::SortedSet;
 use config::Pairs;
 
 use crate::error::{Error, Result, fatal};
+use crate::librdkafka::{LITERAL_KEYS, SYSTEM_AUTHORITIES};
 use crate::properties::misread_utf8;
 use crate::text::read_text;
 
@@ -87,10 +88,14 @@ impl Profiles {
     /// any directory.
     pub fn save(&self, name: &str, properties: &Pairs) -> Result<()> {
         let line = |(key, value): (&String, &String)| {
-            let is_path = key.ends_with(".location") && !config::has_placeholder(value);
+            let is_path = [".location", ".keytab"].iter().any(|suffix| key.ends_with(suffix))
+                && !config::has_placeholder(value)
+                && !(key.ends_with(".ca.location") && value.trim() == SYSTEM_AUTHORITIES);
+            // Only Java's syntax has the colon, so escapes always apply after it.
+            let separator = if LITERAL_KEYS.contains(&key.as_str()) { ':' } else { '=' };
             let absolute = is_path.then(|| absolute(value.trim())).flatten();
             format!(
-                "{}={}\n",
+                "{}{separator}{}\n",
                 escaped(key, " =:#!"),
                 escaped(absolute.as_ref().unwrap_or(value), "")
             )

@@ -1,4 +1,5 @@
-//! Client properties as users write them: with config providers, and in an editor's encoding.
+//! Client properties as users write them: with config providers, in the spelling of Java or of
+//! librdkafka, and in an editor's encoding.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -7,6 +8,7 @@ use config::Pairs;
 use login::providers::{self, Environment};
 
 use crate::error::{Error, Result, fatal};
+use crate::librdkafka::{self, BROKER_LIST, LITERAL_KEYS};
 use crate::transport::ClientSettings;
 
 /// The key of the brokers' addresses.
@@ -26,7 +28,16 @@ pub(crate) struct PropertiesFile {
 /// The entries of a properties file, with their placeholders.
 pub fn read_properties(path: &Path) -> Result<Pairs> {
     let bytes = text_file::read_bytes(path).map_err(|error| cannot("read", path, &error))?;
-    config::parse_properties(&bytes).map_err(|error| cannot("parse", path, &error))
+    let entries = config::properties::decode(&bytes).and_then(|text| {
+        let lines = text.split_inclusive(['\r', '\n']);
+        let lines = lines.map(|line| escaped_literal(line).unwrap_or_else(|| line.to_owned()));
+        config::properties::entries(&String::from_iter(lines))
+    });
+    let mut pairs = Pairs::from_iter(entries.map_err(|error| cannot("parse", path, &error))?);
+    if let Some(list) = pairs.remove(BROKER_LIST) {
+        pairs.entry(BOOTSTRAP_SERVERS.to_owned()).or_insert(list);
+    }
+    Ok(pairs)
 }
 
 impl ClientSettings {
@@ -75,7 +86,9 @@ impl PropertiesFile {
 
     /// Kafka's clients would send a placeholder that their providers cannot resolve as a password.
     fn new(pairs: &Pairs, environment: Environment) -> Result<Self> {
-        let is_setting = |key: &str| SETTINGS.iter().any(|prefix| key.starts_with(prefix));
+        let is_setting = |key: &str| {
+            SETTINGS.iter().chain(&librdkafka::PREFIXES).any(|prefix| key.starts_with(prefix))
+        };
         let (mut unresolved, mut warnings) = (None, Vec::new());
         let resolved = providers::resolve(pairs, environment, |key, cause| {
             if is_setting(key) {
@@ -98,10 +111,20 @@ impl PropertiesFile {
                  and client.id take effect"
             ));
         }
-        let settings = ClientSettings::from_properties(&resolved)?;
         let bootstrap = resolved.remove(BOOTSTRAP_SERVERS).filter(|it| !it.trim().is_empty());
+        let java = librdkafka::translate(resolved).map_err(fatal)?;
+        let settings = ClientSettings::from_properties(&java.pairs)
+            .map_err(|error| Error::new(error.kind(), java.in_original_terms(error.to_string())))?;
+        warnings.extend(java.warnings);
         Ok(Self { bootstrap, settings, warnings })
     }
+}
+
+/// A line in Java's syntax, if it has one of the credentials that kcat reads as plain UTF-8.
+fn escaped_literal(line: &str) -> Option<String> {
+    let (key, value) = line.split_once('=').filter(|it| LITERAL_KEYS.contains(&it.0.trim()))?;
+    let value = value.trim_ascii().replace('\\', "\\\\");
+    Some(format!("{key}={}\n", misread_utf8(&value).unwrap_or(value)))
 }
 
 /// The intended text, if `value` is UTF-8 that was read as ISO-8859-1.

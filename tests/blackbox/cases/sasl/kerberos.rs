@@ -6,7 +6,7 @@ use std::process::Command;
 use blackbox::{Running, await_that, connection, free_port};
 use tempfile::TempDir;
 
-use super::{java_login, properties, run, sasl_kcat, start_cluster};
+use super::{java_login, list_topics, properties, run, sasl_kcat, start_cluster};
 
 /// The realm `TEST`, whose principals share one keytab.
 struct Realm(TempDir);
@@ -79,6 +79,9 @@ fn nodes_and_clients_log_in_with_kerberos() {
     let java = run(java_login(broker, &clients).env("JAVA_TOOL_OPTIONS", options));
     java.ok().prints("User:ann\nSaslAuthenticationException");
     broker.await_log("gives no user for unmapped/host@TEST");
+    let lines =
+        format!("sasl.kerberos.principal=Ann\nsasl.kerberos.keytab={}", realm.path("keytab"));
+    run(&mut realm.configure(list_topics(broker, &lines))).ok();
 
     run(&mut realm.command("kinit", &format!("-k -t {} Ann", realm.path("keytab")))).ok();
     let line = "-X sasl.kerberos.kinit.cmd=true -P -t replicated";

@@ -1,6 +1,7 @@
 //! SASL with real clients. The harness's listener `PLAINTEXT` is mapped to SASL_PLAINTEXT.
 
 mod kerberos;
+mod librdkafka_files;
 mod oauth;
 mod passwords;
 mod settings;
@@ -8,7 +9,7 @@ mod settings;
 use std::fs;
 use std::process::Command;
 
-use blackbox::{Broker, CLUSTER_ID, Cluster, Finished, Running, kcat, quick_java};
+use blackbox::{Broker, CLUSTER_ID, Cluster, Finished, Running, corelane, kcat, quick_java};
 
 const PACKAGE: &str = "org.apache.kafka.common.security";
 const COMMON: [(&str, &str); 3] = [
@@ -74,6 +75,15 @@ fn sasl_kcat(broker: &Broker, mechanism: &str, line: &str) -> Command {
         broker,
         &format!("-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism={mechanism} {line}"),
     )
+}
+
+/// `corelane topic list` with client properties in librdkafka's spelling.
+fn list_topics(broker: &Broker, lines: &str) -> Command {
+    let address = broker.address();
+    let text = format!("metadata.broker.list={address}\nsecurity.protocol=sasl_plaintext\n{lines}");
+    let mut command = Command::new(corelane());
+    command.args(["topic", "list", "--command-config", &write(broker, "kcat.conf", &text)]);
+    command
 }
 
 fn run(command: &mut Command) -> Finished {

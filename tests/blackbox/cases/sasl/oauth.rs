@@ -12,7 +12,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-use super::{PACKAGE, java_login, properties, run, start_cluster};
+use super::{PACKAGE, java_login, list_topics, properties, run, start_cluster};
 
 struct Provider {
     key_id: &'static str,
@@ -90,6 +90,12 @@ fn nodes_and_clients_log_in_with_client_credentials_across_a_key_rotation() {
     let broker = cluster.node(1);
     let arguments = [&*broker.address(), &token_url, "bob", "s3cret"];
     run(python("oauth_login.py").args(arguments).env("no_proxy", "*")).ok().prints(CLUSTER_ID);
+    let lines = format!(
+        "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.method=oidc\n\
+         sasl.oauthbearer.token.endpoint.url={token_url}\n\
+         sasl.oauthbearer.client.id=bob\nsasl.oauthbearer.client.secret=s3cret"
+    );
+    run(&mut list_topics(broker, &lines)).ok();
 
     *provider.lock().unwrap() = Provider::new("second");
     let clients = ["ann", "other-app"].map(|id| {
