@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use client::terminal::printable;
 use client::{ConnectionOptions, Session};
 
-use crate::comparison::ended_at_client_limit;
+use crate::doubt::{Doubt, topic_warnings};
 use crate::link::CLIENT_ID;
 use crate::output::{cannot, save_histograms, save_json, write};
 use crate::payload::{read_payload_file, unix_time};
@@ -121,13 +121,14 @@ fn benchmark(options: &Options, omb_files: &omb::Translation) -> Result<(), Stri
         &mut Session::new(target.bootstrap.clone(), settings.with_default_client_id(CLIENT_ID));
     let temporary = || format!("{NAME_PREFIX}{}", unix_time().as_micros());
     let topic = &options.topics.topic.clone().unwrap_or_else(temporary);
-    let missing =
-        options.topics.missing(session, &workload.topic_names(topic), workload.is_share())?;
-    let result = options.topics.create(session, &missing).map_err(String::from).and_then(|()| {
+    let (topics, names) = (&options.topics, workload.topic_names(topic));
+    let missing = topics.missing(session, &names)?;
+    let result = topics.create(session, &missing).map_err(String::from).and_then(|created| {
         let progress = &|line: &str| options.output.progress(line);
-        let sweep = Sweep { session, topic, workload, stop: &stop, progress };
-        let mut run = sweep.run(&target.bootstrap, rates)?;
-        run.target.topic_config = options.topics.configs_as_text();
+        let mut sweep = Sweep { session, topic, workload, stop: &stop, progress };
+        let mut described = sweep.describe(&target.bootstrap)?;
+        topics.inspect(sweep.session, &names, created, &mut described)?;
+        let mut run = sweep.run(described, rates);
         run.target.omb_files = Some(omb_files.source.clone()).filter(|it| !it.is_empty());
         options.output.present(run)
     });
@@ -203,6 +204,7 @@ fn print_table(run: &Run) {
         };
         text.extend(step.notes().into_iter().chain(step.warnings()).map(line));
     }
+    text.extend(topic_warnings(run).map(|line| line + ".\n"));
     text.extend(
         idle_consumers(run).into_iter().chain(sustainable_rate(run)).map(|line| line + "\n"),
     );
@@ -220,9 +222,10 @@ fn sustainable_rate(run: &Run) -> Option<String> {
     let Sustainable { p99_ms, records_per_second } = run.sustainable?;
     let rate = records_per_second?;
     let bound = p99_ms.map_or(String::new(), |ms| format!(" with a p99 of at most {ms} ms"));
-    let caveat = match run.error {
-        Some(_) => " The search ended early.",
-        None if ended_at_client_limit(run) => " The client may have limited it.",
+    let caveat = match Doubt::of_search(run) {
+        Some(Doubt::Incomplete) => " The search ended early.",
+        Some(Doubt::Quota) => " A quota limited it.",
+        Some(Doubt::Client | Doubt::Clocks) => " The client may have limited it.",
         None => "",
     };
     Some(format!("The sustainable rate{bound} is {rate} records/s.{caveat}"))

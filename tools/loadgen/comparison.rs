@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base::CompactSort;
 use serde_json::{Value, json};
 
+use crate::doubt::{Doubt, topic_warnings};
 use crate::latency::Distribution;
 use crate::results::{Run, Step, significant};
 use crate::spread::{Ratio, Significance, Spread};
@@ -63,7 +64,7 @@ pub(crate) struct Row {
     pub(crate) figures: Vec<Option<Spread>>,
     /// `None` for the baseline, and where the baseline did not run at this rate.
     pub(crate) ratios: Option<Vec<Option<Ratio>>>,
-    pub(crate) is_client_bound: bool,
+    pub(crate) doubt: Option<Doubt>,
 }
 
 pub(crate) struct Warning {
@@ -106,7 +107,7 @@ impl<'a> Comparison<'a> {
             series: index,
             figures: columns.iter().map(|column| series.spread(rate, *column)).collect(),
             ratios: None,
-            is_client_bound: series.steps(rate).any(Step::client_was_bottleneck),
+            doubt: series.steps(rate).find_map(Doubt::of_step),
         }))
     }
 
@@ -116,8 +117,8 @@ impl<'a> Comparison<'a> {
         with_ratios(self.series.iter().enumerate().filter_map(|(index, series)| {
             let searches = series.runs.iter().filter_map(|run| run.sustainable.as_ref());
             let rates = Spread::of(searches.map(|it| it.records_per_second.unwrap_or(0) as f64))?;
-            let is_client_bound = series.runs.iter().any(|run| ended_at_client_limit(run));
-            Some(Row { series: index, figures: vec![Some(rates)], ratios: None, is_client_bound })
+            let doubt = series.runs.iter().find_map(|run| Doubt::of_search(run));
+            Some(Row { series: index, figures: vec![Some(rates)], ratios: None, doubt })
         }))
     }
 
@@ -171,6 +172,7 @@ impl<'a> Comparison<'a> {
     pub(crate) fn warnings(&self, series: &Series<'_>) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let mut add = |text, is_failure| warnings.push(Warning { text, is_failure });
+        topic_warnings(series.runs[0]).for_each(|text| add(text, false));
         for (index, run) in series.runs.iter().enumerate() {
             let repeat = series.repeat_name(index);
             let is_shown =
@@ -196,13 +198,11 @@ impl<'a> Comparison<'a> {
         let describe = |row: &Row| {
             let ratio = row.ratios.as_ref()?[0]?;
             let verdict = match ratio.significance {
-                _ if row.is_client_bound || rows[0].is_client_bound => {
-                    "The client was the bottleneck, so this is inconclusive."
-                }
                 Significance::Unknown => "The noise is unknown without repeats of both.",
                 Significance::WithinNoise => "The difference is within the noise.",
                 Significance::BeyondNoise => "The difference exceeds the noise.",
             };
+            let verdict = row.doubt.or(rows[0].doubt).map_or(verdict, Doubt::verdict);
             let (name, baseline) = (&self.series[row.series].name, &self.series[0].name);
             let times = significant(ratio.value);
             Some(format!("{subject} of {name} is {times} times that of {baseline}. {verdict}"))
@@ -253,19 +253,12 @@ fn is_repeat(first: &Run, run: &Run) -> bool {
         && differing_setting(first, run, &INCIDENTAL_SETTINGS).is_none()
 }
 
-/// Whether the client limited the lowest trial above the rate that a search found.
-pub(crate) fn ended_at_client_limit(run: &Run) -> bool {
-    let found = run.sustainable.as_ref().and_then(|it| it.records_per_second);
-    let failed = run.steps.iter().filter(|step| step.target_rate.0 > found);
-    failed.min_by_key(|step| step.target_rate.0).is_some_and(Step::client_was_bottleneck)
-}
-
 fn with_ratios(rows: impl Iterator<Item = Row>) -> Vec<Row> {
     let mut rows = Vec::from_iter(rows);
     if let [baseline @ Row { series: 0, .. }, others @ ..] = &mut rows[..] {
         for row in others {
             let pairs = row.figures.iter().zip(&baseline.figures);
-            let is_inconclusive = row.is_client_bound || baseline.is_client_bound;
+            let is_inconclusive = row.doubt.or(baseline.doubt).is_some();
             let ratios = pairs.map(|(own, baseline)| {
                 let ratio = own.as_ref()?.ratio_to(baseline.as_ref()?)?;
                 let unjudged = Ratio { significance: Significance::Unknown, ..ratio };

@@ -197,7 +197,9 @@ impl<'a> Consumer<'a> {
         session.advanced.compact_sort();
         session.is_paused = !errors.is_empty();
         session.is_outdated |= session.is_paused;
-        let is_empty = errors.is_empty() && session.advanced.is_empty();
+        // A throttled response is empty even if there are records.
+        let is_empty =
+            errors.is_empty() && session.advanced.is_empty() && response.throttle_time_ms <= 0;
         session.empty = is_empty.then(|| (session.empty.map_or(now, |it| it.0), now));
         Ok(errors)
     }
@@ -251,6 +253,18 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(consumer.receive(Duration::ZERO, 1, &response, |_, _, _| Ok(())), Ok(vec![]));
+    }
+
+    #[test]
+    fn throttled_responses_do_not_show_the_end_of_the_records() {
+        let (workload, topics, cursors) = (Workload::default(), topics(&[1]), [Locked::default()]);
+        let mut consumer = Consumer::new(&workload, &topics, &cursors, [1].into());
+        consumer.assign([(0, -1)].into_iter());
+        for throttle_time_ms in [900, 0] {
+            let response = FetchResponse { throttle_time_ms, ..Default::default() };
+            consumer.receive(Duration::ZERO, 1, &response, |_, _, _| Ok(())).unwrap();
+            assert_eq!(consumer.is_quiet(Duration::ZERO, Duration::ZERO), throttle_time_ms == 0);
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::ClockOffset;
 use crate::latency::Distribution;
 
 /// Further results of a step. Older files have none of them.
@@ -26,6 +27,28 @@ pub struct Details {
     pub client_busy: f64,
     /// From the end of the schedule until the last record was acknowledged and consumed.
     pub overrun_ms: f64,
+    /// The longest overrun that is no sign of a backlog.
+    pub overrun_max_ms: Option<f64>,
+    /// From the end of the schedule until the first consumer stopped reading.
+    pub read_on_ms: Option<f64>,
+    /// The time over which the achieved rate is averaged.
+    pub seconds: Option<f64>,
+    /// The error that ended the step. The results cover the time before it.
+    pub failure: Option<String>,
+    /// Transactions that were not committed when the clients stopped waiting.
+    pub open_transactions: u32,
+    /// Responses with a throttle time.
+    pub throttled_responses: u64,
+    /// The longest of those times.
+    pub throttle_max_ms: u32,
+    /// The most by which a record arrived before it was due, according to the consumer's clock.
+    pub early_ms: f64,
+    /// With several processes, if the cluster tells its time.
+    pub clock: Option<ClockOffset>,
+    /// The longest time for which a thread of the client did not get to its timers and sockets.
+    pub client_stall: Option<Stall>,
+    /// The most partitions that were seen under-replicated at once.
+    pub under_replicated: u32,
     /// Fetch requests.
     pub fetches: u64,
     /// Those of them that continued a fetch session.
@@ -55,6 +78,15 @@ pub struct Pause {
     pub at_seconds: f64,
     /// `TOPIC-INDEX`.
     pub partition: String,
+}
+
+/// A time without progress in a thread of the client.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Stall {
+    /// Its length.
+    pub ms: f64,
+    /// Its start, counted from the end of the warm-up.
+    pub at_seconds: f64,
 }
 
 /// Counts of records over all groups, with those of the warm-up.
@@ -96,6 +128,18 @@ impl Details {
         combine(&mut self.consumers, &other.consumers, |a, b| a.saturating_add(*b));
         self.client_busy = self.client_busy.max(other.client_busy);
         self.overrun_ms = self.overrun_ms.max(other.overrun_ms);
+        combine(&mut self.overrun_max_ms, &other.overrun_max_ms, |a, b| a.max(*b));
+        combine(&mut self.read_on_ms, &other.read_on_ms, |a, b| a.min(*b));
+        combine(&mut self.seconds, &other.seconds, |a, b| a.max(*b));
+        combine(&mut self.failure, &other.failure, |first, _| first);
+        self.open_transactions = self.open_transactions.saturating_add(other.open_transactions);
+        self.throttled_responses =
+            self.throttled_responses.saturating_add(other.throttled_responses);
+        self.throttle_max_ms = self.throttle_max_ms.max(other.throttle_max_ms);
+        self.early_ms = self.early_ms.max(other.early_ms);
+        combine(&mut self.clock, &other.clock, ClockOffset::intersect);
+        combine(&mut self.client_stall, &other.client_stall, Stall::longer);
+        self.under_replicated = self.under_replicated.max(other.under_replicated);
         self.fetches = self.fetches.saturating_add(other.fetches);
         self.incremental_fetches =
             self.incremental_fetches.saturating_add(other.incremental_fetches);
@@ -106,6 +150,17 @@ impl Details {
         combine(&mut self.verification, &other.verification, Verification::plus);
         combine(&mut self.backlog, &other.backlog, Backlog::plus);
         combine(&mut self.commit, &other.commit, Distribution::plus);
+    }
+
+    /// A lower bound on the difference between the clocks of the processes.
+    pub(crate) fn clock_error_ms(&self) -> f64 {
+        self.clock.map_or(0.0, |it| it.low_ms - it.high_ms).max(self.early_ms)
+    }
+}
+
+impl Stall {
+    pub(crate) fn longer(self, other: &Self) -> Self {
+        if other.ms > self.ms { *other } else { self }
     }
 }
 

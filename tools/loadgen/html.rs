@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::chart::{Axis, Point, chart, percent, style};
 use crate::comparison::rate_name;
 use crate::comparison::{self, Column, Comparison, END_TO_END, PRODUCE, Row, Series, THROUGHPUT};
+use crate::doubt::Doubt;
 use crate::latency::Distribution;
 use crate::results::{Interval, Run, Step, significant};
 use crate::spread::{Ratio, Significance, Spread};
@@ -14,7 +15,7 @@ const CURVE_POINTS: u32 = 150;
 const NINES_MAX: f64 = 6.0;
 const OPEN_WARNINGS_MAX: usize = 2;
 const SWEEP_LEGEND: &str =
-    "<p>At a hollow marker, the rate was not sustained or the client was the bottleneck.</p>";
+    "<p>At a hollow marker, the rate was not sustained or the result is inconclusive.</p>";
 const REPEATS_LEGEND: &str = "<p>A figure is the median of the repeats, above their range. A \
     ratio with ≈ is within the noise, and a bold one exceeds it (Welch’s t-test at 95%). The \
     bands in the charts cover the range.</p>\n";
@@ -101,7 +102,7 @@ fn rows(comparison: &Comparison<'_>, title: &str, rows: &[Row]) -> String {
     let mut html = format!("\n<tbody><tr><th class='rate' colspan='{columns}'>{title}");
     for row in rows {
         let key = key(comparison, row.series);
-        let limit = if row.is_client_bound { "<small>limited by the client</small>" } else { "" };
+        let limit = row.doubt.map_or(String::new(), |it| format!("<small>{}</small>", it.label()));
         html += &format!("<tr><td class='text'>{key}{limit}");
         html.extend(row.figures.iter().map(|figure| figure_cell(figure.as_ref())));
         if let Some(ratios) = &row.ratios {
@@ -145,7 +146,7 @@ fn sweep(comparison: &Comparison<'_>) -> String {
             let workload = &series.runs[0].workload;
             let is_overloaded = series
                 .steps(rate)
-                .any(|it| it.client_was_bottleneck() || it.check_sustained(workload).is_err());
+                .any(|it| Doubt::of_step(it).is_some() || it.check_sustained(workload).is_err());
             let x = series.spread(rate, THROUGHPUT[0])?.median();
             Some(Point { x, ms: series.spread(rate, column)?, is_overloaded })
         };
@@ -239,7 +240,9 @@ fn setting(name: &str, value: &Value) -> String {
         _ => "",
     };
     match value {
-        Value::Null if name == "broker_version" => "unknown".to_owned(),
+        Value::Null if matches!(name, "broker_version" | "effective_config") => {
+            "unknown".to_owned()
+        }
         Value::Null => "–".to_owned(),
         Value::String(text) => escape(text),
         _ => escape(&format!("{}{unit}", value.to_string().trim_end_matches(".0"))),

@@ -31,11 +31,21 @@ impl KeyChooser {
         }
     }
 
-    /// The key of the record with this number among those of its topics.
-    pub(crate) fn choose(&self, record: u64, random: &mut Random) -> u32 {
+    /// The key of a producer's record with this number. `rank` is the producer's place among the
+    /// `peers` that write to its topics.
+    pub(crate) fn choose(
+        &self,
+        record: u64,
+        (rank, peers): (u64, u64),
+        random: &mut Random,
+    ) -> u32 {
         match self {
             Self::Uniform(count) => random.below((*count).into()) as u32,
-            Self::RoundRobin(count) => (record % u64::from(*count)) as u32,
+            Self::RoundRobin(count) => {
+                // Evenly spaced starts keep the producers from writing to one partition at a time.
+                let count = u64::from(*count);
+                ((record + rank * count / peers) % count) as u32
+            }
             Self::Zipf(cumulative) => {
                 let fraction = random.next_u64() as f64 / u64::MAX as f64;
                 let point = fraction * cumulative[cumulative.len() - 1];
@@ -69,7 +79,8 @@ mod tests {
             let workload = Workload { keys, key_count: 3, zipf_exponent, ..Workload::default() };
             let (chooser, mut random) = (KeyChooser::new(&workload).unwrap(), Random::new(1));
             let mut shares = [0.0; 3];
-            (0..100_000).for_each(|it| shares[chooser.choose(it, &mut random) as usize] += 1e-5);
+            (0..100_000)
+                .for_each(|it| shares[chooser.choose(it, (0, 1), &mut random) as usize] += 1e-5);
             for (share, weight) in shares.into_iter().zip(weights) {
                 let expected = weight / weights.iter().sum::<f64>();
                 assert!((share - expected).abs() < 0.01, "{keys:?}: {shares:?}");

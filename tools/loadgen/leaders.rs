@@ -1,6 +1,8 @@
 //! The leaders of a step's partitions, and the thread that keeps them current.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -47,6 +49,7 @@ pub(crate) struct Survey {
 pub(crate) struct Watcher {
     latest: Arc<Locked<Update>>,
     refresh: SyncSender<()>,
+    under_replicated_max: Arc<AtomicU32>,
 }
 
 /// The number of refreshes so far, and the leaders or the reason to end the step.
@@ -129,6 +132,8 @@ impl Watcher {
         let names = Vec::from_iter(topics.all().iter().map(|topic| topic.name.clone()));
         let latest = Arc::new(Locked::new((0, Ok(Arc::clone(&leaders)))));
         let ((refresh, requests), results) = (sync_channel(1), Arc::clone(&latest));
+        let most = Arc::new(AtomicU32::new(under_replicated(&topics, &session.metadata)));
+        let under_replicated_max = Arc::clone(&most);
         let mut session =
             session.fork_with_timeout(METADATA_TIMEOUT).with_retry_timeout(Duration::ZERO);
         let (mut missing_since, mut wait) = (None, METADATA_MAX_AGE);
@@ -137,6 +142,7 @@ impl Watcher {
                 let mut result = Ok(());
                 if describe(&mut session, &names).is_ok() {
                     result = check_presence(&topics, &session.metadata, &mut missing_since);
+                    most.fetch_max(under_replicated(&topics, &session.metadata), SeqCst);
                     let new = Leaders::new(&topics, &session.metadata);
                     if new != *leaders {
                         leaders = Arc::new(new);
@@ -151,7 +157,12 @@ impl Watcher {
                 thread::sleep(RETRY_BACKOFF);
             }
         })?;
-        Ok(Self { latest, refresh })
+        Ok(Self { latest, refresh, under_replicated_max })
+    }
+
+    /// The most under-replicated partitions that any refresh has shown.
+    pub(crate) fn under_replicated_max(&self) -> u32 {
+        self.under_replicated_max.load(SeqCst)
     }
 
     pub(crate) fn refresh(&self) {
@@ -175,6 +186,12 @@ pub(crate) fn describe(session: &mut Session, names: &[Str]) -> client::Result<(
         }
     }
     Ok(())
+}
+
+fn under_replicated(topics: &Topics, metadata: &Metadata) -> u32 {
+    let described = topics.all().iter().filter_map(|topic| metadata.topics.get(&topic.name));
+    let partitions = described.flat_map(|topic| &topic.partitions);
+    partitions.filter(|it| it.isr_nodes.len() < it.replica_nodes.len()).count() as u32
 }
 
 /// Fails once a topic has another id, or has been unknown for the grace period.

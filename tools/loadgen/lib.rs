@@ -12,12 +12,14 @@
 )]
 
 mod chart;
+mod clock;
 pub mod command;
 mod comparison;
 mod conductor;
 mod consumer;
 mod cursor;
 mod details;
+mod doubt;
 mod html;
 mod idempotence;
 mod input;
@@ -43,13 +45,15 @@ mod shared;
 mod spread;
 mod step;
 mod sweep;
+mod topic_configs;
 mod topics;
 mod transaction;
 mod verify;
 mod worker;
 mod workload;
 
-pub use details::{Backlog, Details, Pause, Verification};
+pub use clock::ClockOffset;
+pub use details::{Backlog, Details, Pause, Stall, Verification};
 pub use latency::{Distribution, Latencies};
 pub use link::request_frame;
 pub use payload::json_lines;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use client::frame::{check_correlation, read_response};
+use client::frame::{check_correlation, read_header, read_response};
 use client::{Client, Error};
 use protocol::{ApiKey, Encoded, Part, Request, encode_request, static_str};
 
@@ -41,6 +41,12 @@ pub(crate) struct Pending {
 impl Pending {
     pub(crate) fn decode<R: Request>(&self, frame: Bytes) -> Result<R::Response, String> {
         Ok(read_response::<R>(frame, self.version)?.1)
+    }
+
+    /// The throttle time of a response that starts with it, as all here but Produce do.
+    pub(crate) fn leading_throttle_ms(&self, frame: &Bytes) -> Option<i32> {
+        self.api.response_starts_with_throttle_time(self.version).then_some(())?;
+        read_header(self.api, self.version, frame.clone()).ok()?.1.i32().ok()
     }
 }
 

@@ -8,8 +8,15 @@ use crate::latency::Distribution;
 use crate::results::{Interval, Run, Step};
 
 /// The settings in which the machines of one run may differ.
-const LOCAL_SETTINGS: [&str; 6] =
-    ["client_index", "threads", "bootstrap_server", "payload_file", "brokers", "broker_version"];
+const LOCAL_SETTINGS: [&str; 7] = [
+    "client_index",
+    "threads",
+    "bootstrap_server",
+    "payload_file",
+    "brokers",
+    "broker_version",
+    "effective_config",
+];
 const MISSING_LISTED_MAX: usize = 10;
 
 /// Replaces the shares of each load by one run, at the position of the first.
@@ -60,7 +67,13 @@ fn merge(mut shares: Vec<Run>) -> Result<Run, String> {
             add_step(total, step);
         }
     }
-    run.steps.iter_mut().for_each(|step| step.details.is_share = false);
+    for Step { details, .. } in &mut run.steps {
+        details.is_share = false;
+        // A consumer that stopped before another process had finished proves no loss.
+        let last_ms = details.overrun_ms + details.clock_error_ms();
+        let has_left_early = details.read_on_ms.is_some_and(|ms| ms < last_ms);
+        details.verification.iter_mut().for_each(|it| it.timed_out |= has_left_early);
+    }
     Ok(run)
 }
 
@@ -74,7 +87,11 @@ fn check(shares: &[Run]) -> Result<(), String> {
     }
     for share in shares {
         let mut steps = first.steps.iter().zip(&share.steps);
-        let rate = steps.any(|(a, b)| a.target_rate != b.target_rate).then(|| "rate".to_owned());
+        let has_fewer = |a: &Run, b: &Run| a.error.is_none() && a.steps.len() < b.steps.len();
+        let differs = steps.any(|(a, b)| a.target_rate != b.target_rate)
+            || has_fewer(first, share)
+            || has_fewer(share, first);
+        let rate = differs.then(|| "rate".to_owned());
         if let Some(name) = differing_setting(first, share, &LOCAL_SETTINGS).or(rate) {
             return Err(format!("clients {} and {} differ in {name}", index(first), index(share)));
         }
@@ -88,8 +105,11 @@ fn check(shares: &[Run]) -> Result<(), String> {
 }
 
 fn add_step(total: &mut Step, share: Step) {
-    total.records_per_second += share.records_per_second;
-    total.megabytes_per_second += share.megabytes_per_second;
+    // The load lasted until its slowest process finished. Older files lack the times.
+    let (own, other) = total.details.seconds.zip(share.details.seconds).unwrap_or((1.0, 1.0));
+    let rate = |a: f64, b: f64| (a * own + b * other) / own.max(other);
+    total.records_per_second = rate(total.records_per_second, share.records_per_second);
+    total.megabytes_per_second = rate(total.megabytes_per_second, share.megabytes_per_second);
     total.requests = total.requests.saturating_add(share.requests);
     total.acknowledged = total.acknowledged.saturating_add(share.acknowledged);
     total.unacknowledged = total.unacknowledged.saturating_add(share.unacknowledged);
@@ -124,7 +144,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::details::Details;
+    use crate::details::{Details, Verification};
     use crate::html;
     use crate::results::Tally;
     use crate::workload::{Rate, Workload};
@@ -174,7 +194,8 @@ mod tests {
                 Err(error) => error,
             }
         };
-        let cases: [(fn(&mut Run), _); 6] = [
+        let cases: [(fn(&mut Run), _); 7] = [
+            (|it| it.steps.push(it.steps[0].clone()), "differ in rate"),
             (|it| it.workload.threads = 8, "1 steps, None"),
             (|it| it.error = Some("interrupted".into()), "client 1: interrupted"),
             (|it| it.workload.client_index = 0, "client 0 is given twice"),
@@ -185,6 +206,18 @@ mod tests {
         for (change, expected) in cases {
             assert!(outcome(change).contains(expected), "{}", outcome(change));
         }
+    }
+
+    #[test]
+    fn a_late_process_lowers_the_rate_and_its_unread_records_are_not_called_lost() {
+        let mut shares = vec![run(Some(0), &[5; 1_000]), run(Some(1), &[5; 1_000])];
+        shares[0].steps[0].details.read_on_ms = Some(3_000.0);
+        let Step { records_per_second, details, .. } = &mut shares[1].steps[0];
+        (*records_per_second, details.seconds, details.overrun_ms) = (50.0, Some(20.0), 10_000.0);
+        details.verification = Some(Verification { expected: 7, ..Verification::default() });
+        let merged = &merge_shares(shares).unwrap()[0].steps[0];
+        assert_eq!(merged.records_per_second as u32, 100);
+        assert!(merged.check_complete().unwrap_err().contains("7 lost or late"));
     }
 
     #[test]

@@ -236,6 +236,26 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_full_batch_that_does_not_compress_fits_its_size() {
+        use Compression::{Gzip, Lz4, Snappy, Zstd};
+        for compression in [Gzip, Snappy, Lz4, Zstd] {
+            // Without a codec, the records would fill each size almost exactly.
+            for (record_size, size) in [(1_024, 1 << 20), (65_518, 1 << 20), (4_000, 8_081)] {
+                let (random_ratio, payload_pool) = (Some(1.0), size / record_size);
+                let workload = Workload {
+                    compression,
+                    record_size,
+                    random_ratio,
+                    payload_pool,
+                    ..Workload::default()
+                };
+                let bytes = encode(&workload, None, workload.records_in(size)).len();
+                assert!(bytes <= size as usize, "{compression:?}, {record_size}: {bytes}");
+            }
+        }
+    }
+
+    #[test]
     fn a_full_batch_fits_its_size() {
         for (record_size, keys) in
             [(100, Keys::None), (100, Keys::Zipf), (16, Keys::None), (65_522, Keys::None)]

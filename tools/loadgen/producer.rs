@@ -236,8 +236,8 @@ impl<'a> Producer<'a> {
         let in_turn = |run: u64| first + ((run + self.index / self.scopes) % count as u64) as i32;
         match &mut self.placement {
             Placement::Keys(keys) => {
-                let record = (self.generated * self.producers + self.index) / self.scopes;
-                let key = keys.choose(record, &mut self.random);
+                let place = (self.index / self.scopes, self.producers / self.scopes);
+                let key = keys.choose(self.generated, place, &mut self.random);
                 (first + client::partition_for_key(&key_text(key), count) as i32, key)
             }
             Placement::Sticky(records) => (in_turn(self.generated / *records), 0),
@@ -467,6 +467,44 @@ mod tests {
                 client::partition_for_key(&key_text(record.key), 4),
                 batch.partition as usize
             );
+        }
+    }
+
+    #[test]
+    fn every_producer_has_the_whole_distribution_of_keys() {
+        use crate::workload::Keys::{RoundRobin, Uniform, Zipf};
+        for (keys, exponent, error) in [(RoundRobin, 0, 0.5), (Uniform, 0, 150.0), (Zipf, 1, 150.0)]
+        {
+            for (producers, topics, key_count) in [(4, 1, 4), (4, 1, 6), (6, 1, 2), (2, 3, 12)] {
+                let workload = Workload {
+                    keys,
+                    producers,
+                    topics,
+                    key_count,
+                    clients_per_topic: true,
+                    ..Workload::default()
+                };
+                let chooser = KeyChooser::new(&workload);
+                let weight = |key: u32| f64::from(key + 1).powi(-exponent);
+                let total: f64 = (0..key_count).map(weight).sum();
+                for index in 0..workload.all_producers() {
+                    let mut it = Producer::new(
+                        index,
+                        &workload,
+                        Rate(Some(1)),
+                        0..1,
+                        [0].into(),
+                        chooser.as_ref(),
+                    );
+                    it.set_schedule(Duration::ZERO..6_000_000 * MS * workload.all_producers());
+                    it.generate(Duration::MAX);
+                    for key in 0..key_count {
+                        let count = it.waiting().filter(|(_, it)| it.key == key).count() as f64;
+                        let is_close = (count - 6e3 * weight(key) / total).abs() < error;
+                        assert!(is_close, "{keys:?}, producer {index}, key {key}: {count}");
+                    }
+                }
+            }
         }
     }
 

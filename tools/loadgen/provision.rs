@@ -1,12 +1,17 @@
-//! Creates and deletes the topics of a run.
+//! Creates, checks and deletes the topics of a run.
 
+use base::SortedSet;
 use clap::{Args, value_parser};
+use client::error::{fatal, is_denied, is_unsupported};
 use client::requests::new_topic;
 use client::session::Route;
 use client::{Error, Session, succeeded};
+use config::Pairs;
 use protocol::{CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, Str};
 
 use crate::leaders::describe;
+use crate::results::Target;
+use crate::topic_configs::{TopicConfigs, as_text};
 
 const DEFAULT_PARTITIONS: i32 = 12;
 const DEFAULT_REPLICAS_MAX: usize = 3;
@@ -24,62 +29,91 @@ pub(crate) struct TopicOptions {
     /// Replicas of a new topic [default: 3, or all brokers if fewer].
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A config of a new topic (repeatable).
+    /// A config of a new topic, which an existing one must have already (repeatable).
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     topic_config: Vec<(String, String)>,
 }
 
 impl TopicOptions {
-    /// The topics that do not exist. Fails if an existing one contradicts the options. With
-    /// `is_share`, another process may have created it with the configs.
+    /// The topics that do not exist. Fails if the shape of an existing one contradicts the options.
     pub(crate) fn missing(
         &self,
         session: &mut Session,
         names: &[String],
-        is_share: bool,
     ) -> Result<Vec<Str>, String> {
-        let mut names = Vec::from_iter(names.iter().map(|name| Str::from(name.as_str())));
-        describe(session, &names)?;
-        let shape = |name: &Str| {
-            let partitions = &session.metadata.topics.get(name)?.partitions;
-            Some((partitions.len() as i32, partitions.first()?.replica_nodes.len() as i16))
-        };
-        for (name, (partitions, replicas)) in names.iter().filter_map(|it| Some((it, shape(it)?))) {
-            if self.partitions.is_some_and(|wanted| wanted != partitions)
-                || self.replication_factor.is_some_and(|wanted| wanted != replicas)
-                || !(self.topic_config.is_empty() || is_share)
-            {
-                return Err(format!(
-                    "topic {:?} exists with {partitions} partitions and replication factor \
-                     {replicas}; --partitions, --replication-factor and --topic-config cannot \
-                     change it",
-                    &**name
-                ));
-            }
-        }
-        names.retain(|name| shape(name).is_none());
-        Ok(names)
+        let mut missing = Vec::from_iter(names.iter().map(|name| Str::from(name.as_str())));
+        describe(session, &missing)?;
+        self.check_shapes(session, names)?;
+        missing.retain(|name| shape(session, name).is_none());
+        Ok(missing)
     }
 
-    /// Accepts a topic that another process has created meanwhile.
-    pub(crate) fn create(&self, session: &mut Session, names: &[Str]) -> client::Result<()> {
+    /// Records what the topics really have, and fails if that contradicts the options. The session
+    /// must have their metadata. `created` counts those that this process created.
+    pub(crate) fn inspect(
+        &self,
+        session: &mut Session,
+        names: &[String],
+        created: usize,
+        target: &mut Target,
+    ) -> client::Result<()> {
+        self.check_shapes(session, names).map_err(fatal)?;
+        let differing = names.iter().filter(|it| shape(session, it) != shape(session, &names[0]));
+        let mut differing = SortedSet::from_iter(differing.cloned());
+        let (wanted, mut first) = (self.configs(), None::<TopicConfigs>);
+        let described = TopicConfigs::describe(session, names, |name, configs| {
+            configs.check(&wanted).map_err(|cause| {
+                fatal(format!("topic {name:?} {cause}; --topic-config cannot change it"))
+            })?;
+            match &first {
+                Some(first) => {
+                    differing.extend((first.own != configs.own).then(|| name.to_owned()))
+                }
+                None => first = Some(configs),
+            }
+            Ok(())
+        });
+        match described {
+            Ok(()) => {
+                let first = first.unwrap_or_default();
+                target.topic_config = as_text(&first.own);
+                target.effective_config = as_text(&first.influential());
+            }
+            Err(error) if !is_denied(&error) && !is_unsupported(&error) => return Err(error),
+            Err(_) if wanted.is_empty() || created == names.len() || self.topic.is_none() => {
+                target.topic_config = as_text(&wanted);
+            }
+            Err(error) => {
+                return Err(
+                    error.context("--topic-config needs DescribeConfigs on an existing topic")
+                );
+            }
+        }
+        target.differing_topics = Some(differing.len()).filter(|count| *count > 0);
+        Ok(())
+    }
+
+    /// Returns how many topics it created. Another process may have created the rest meanwhile.
+    pub(crate) fn create(&self, session: &mut Session, names: &[Str]) -> client::Result<usize> {
         let partitions = self.partitions.unwrap_or(DEFAULT_PARTITIONS);
         let default = session.metadata.brokers.len().clamp(1, DEFAULT_REPLICAS_MAX) as i16;
         let replicas = self.replication_factor.unwrap_or(default);
-        let configs: Vec<_> = self.topic_config.iter().map(|it| (&*it.0, &*it.1)).collect();
+        let (configs, mut created) = (self.configs(), 0);
+        let configs = Vec::from_iter(configs.iter().map(|(key, value)| (&**key, &**value)));
         for names in self.chunks(names) {
             let topics = names.iter().map(|name| new_topic(name, partitions, replicas, &configs));
             let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
-            session.write(Route::Controller, &request, &|response, _| {
+            created += session.write(Route::Controller, &request, &|response, _| {
                 let accepted = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
                 let failed = response.topics.iter().find(|it| !accepted.contains(&it.error_code));
-                failed.map_or(Ok(()), |it| {
+                let new = response.topics.iter().filter(|it| it.error_code == ErrorCode::NONE);
+                failed.map_or(Ok(new.count()), |it| {
                     let error = Error::kafka(it.error_code, it.error_message.as_ref());
                     Err(error.context(format!("cannot create topic {:?}", &*it.name)))
                 })
             })?;
         }
-        Ok(())
+        Ok(created)
     }
 
     /// Accepts a topic that does not exist.
@@ -96,15 +130,36 @@ impl TopicOptions {
         Ok(())
     }
 
-    pub(crate) fn configs_as_text(&self) -> Option<String> {
-        let configs = self.topic_config.iter().map(|(key, value)| format!("{key}={value}"));
-        configs.reduce(|text, config| text + ", " + &config)
+    /// The last value of a repeated key applies.
+    fn configs(&self) -> Pairs {
+        self.topic_config.iter().cloned().collect()
+    }
+
+    fn check_shapes(&self, session: &Session, names: &[String]) -> Result<(), String> {
+        for name in names {
+            let Some((partitions, replicas)) = shape(session, name) else { continue };
+            if self.partitions.is_some_and(|wanted| wanted != partitions)
+                || self.replication_factor.is_some_and(|wanted| wanted != replicas)
+            {
+                return Err(format!(
+                    "topic {name:?} exists with {partitions} partitions and replication factor \
+                     {replicas}; --partitions and --replication-factor cannot change it"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn chunks<'a>(&self, names: &'a [Str]) -> std::slice::Chunks<'a, Str> {
         let partitions = self.partitions.unwrap_or(DEFAULT_PARTITIONS) as usize;
         names.chunks((PARTITIONS_PER_REQUEST / partitions).max(1))
     }
+}
+
+/// The partition count and the replication factor of a topic, if it exists.
+fn shape(session: &Session, name: &str) -> Option<(i32, i16)> {
+    let partitions = &session.metadata.topics.get(name)?.partitions;
+    Some((partitions.len() as i32, partitions.first()?.replica_nodes.len() as i16))
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

@@ -34,7 +34,7 @@ pub(crate) struct Options {
     hdr: Option<PathBuf>,
 }
 
-/// Fails after writing the report if a merged run lacks records, which its processes cannot know.
+/// Fails after writing the report if a merged run ended early or lacks records.
 pub(crate) fn run(options: &Options) -> Result<(), String> {
     let runs = options.runs.iter().map(|path| read_run(path)).collect::<Result<_, _>>()?;
     let runs = merge_shares(runs)?;
@@ -63,6 +63,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     let merged = runs.iter().filter(|run| run.workload.is_share());
     for run in merged {
         let checked = run.steps.iter().try_for_each(Step::check_complete);
+        let checked = checked.and(run.error.clone().map_or(Ok(()), Err));
         checked.map_err(|error| format!("{}: {error}", run.label))?;
     }
     Ok(())
@@ -123,7 +124,7 @@ fn rows(comparison: &Comparison<'_>, rate: &str, rows: &[Row], widths: &[usize])
         let cells = |value: fn(&Spread) -> Option<f64>| {
             row.figures.iter().map(move |figure| number(figure.as_ref().and_then(value)))
         };
-        let limit = if row.is_client_bound { " (limited by the client)" } else { "" };
+        let limit = row.doubt.map_or(String::new(), |it| format!(" ({})", it.label()));
         let name = &format!("{}{limit}", comparison.series[row.series].name);
         text += &line(rate, cells(|it| Some(it.median())), widths, name);
         if row.figures.iter().flatten().any(|figure| figure.range().is_some()) {

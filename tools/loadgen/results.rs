@@ -8,14 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::details::{Backlog, Details, Pause};
 use crate::latency::{Distribution, Latencies};
+use crate::search::overrun_max_ms;
 use crate::workload::{Rate, Workload};
 
 /// Distinct error messages that are counted separately.
 const ERROR_KINDS_MAX: usize = 32;
 /// The part of the target rate below which a step counts as overloaded.
 const SUSTAINED: f64 = 0.95;
-/// A backlog has grown if the last record is late by this part of the measured time.
-const OVERRUN_MAX: f64 = 0.02;
 /// The part of its time from which a thread of the client counts as saturated.
 const BUSY_MAX: f64 = 0.9;
 
@@ -134,7 +133,8 @@ impl Step {
         details: Details,
     ) -> Self {
         let elapsed = measured.end.max(tally.last_acknowledged).saturating_sub(measured.start);
-        let records_per_second = tally.delivered as f64 / elapsed.as_secs_f64().max(1e-3);
+        let seconds = elapsed.as_secs_f64().max(1e-3);
+        let records_per_second = tally.delivered as f64 / seconds;
         let consumed = (workload.consumers > 0).then(|| tally.end_to_end.count());
         let with_abandoned = |mut latencies: Latencies| {
             latencies.merge(&tally.abandoned);
@@ -153,12 +153,13 @@ impl Step {
             produce: with_abandoned(tally.produce),
             end_to_end: consumed.and(with_abandoned(tally.end_to_end)),
             timeline,
-            details,
+            details: Details { seconds: Some(seconds), ..details },
         }
     }
 
     /// Fails unless every record was acknowledged and consumed, and passed any verification.
     pub fn check_complete(&self) -> Result<(), String> {
+        self.details.failure.clone().map_or(Ok(()), Err)?;
         self.check_acknowledged().and(self.check_verified()).and(self.check_consumed())
     }
 
@@ -170,10 +171,10 @@ impl Step {
     /// Fails unless the cluster kept up with the rate, within the workload's bound on the p99.
     pub(crate) fn check_sustained(&self, workload: &Workload) -> Result<(), String> {
         let latencies = || self.produce.iter().chain(&self.end_to_end);
-        // Even without a backlog, the last record completes after the end of the schedule.
+        // Older files have only the latencies after the warm-up.
         let fastest = latencies().map(|it| it.histogram.percentile_ms(1.0)).fold(0.0, f64::max);
-        let waits_ms = f64::from(workload.linger_ms + workload.transaction_ms.unwrap_or(0));
-        let overrun_max_ms = 2.0 * fastest + waits_ms + OVERRUN_MAX * workload.duration * 1e3;
+        let overrun_max_ms =
+            self.details.overrun_max_ms.unwrap_or(overrun_max_ms(workload, fastest));
         self.check_complete()?;
         let p99_ms = latencies().map(|it| it.p99_ms).fold(0.0, f64::max);
         if self.missed_its_rate() {
@@ -197,41 +198,6 @@ impl Step {
         rates.into_iter().map(Some).chain(latencies).collect()
     }
 
-    /// What a reader must know to interpret the latencies.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if let Err(error) = self.check_acknowledged().and(self.check_consumed()) {
-            warnings.push(format!("{error}: the latencies are lower bounds"));
-        }
-        warnings.extend(self.check_verified().err());
-        if self.target_rate.0.is_none() {
-            warnings.push("closed loop: the latencies understate stalls".to_owned());
-        } else if self.missed_its_rate() {
-            warnings.push("the target rate was not sustained".to_owned());
-        }
-        if self.client_ran_late() {
-            let lag = significant(self.client_lag_p99_ms);
-            warnings.push(format!("the client ran {lag} ms late at p99: it needs more CPU"));
-        } else if self.client_was_bottleneck() {
-            let percent = self.details.client_busy * 100.0;
-            warnings
-                .push(format!("a thread of the client was {percent:.0}% busy: it needs more CPU"));
-        }
-        if self.details.is_steady == Some(false) {
-            warnings.push("the latency was not steady at the end of the warm-up".to_owned());
-        }
-        if self.details.backlog.as_ref().is_some_and(|it| it.drain_seconds.is_none()) {
-            warnings.push("the backlog was not drained while the producers ran".to_owned());
-        }
-        if self.details.rebalances > 0 {
-            warnings
-                .push(format!("members of groups rebalanced {} times", self.details.rebalances));
-        }
-        let errors = self.errors.iter();
-        warnings.extend(errors.map(|(error, count)| format!("retried {count} times: {error}")));
-        warnings
-    }
-
     /// The results of the optional parts of the workload, as text.
     pub fn notes(&self) -> Vec<String> {
         let (details, mut notes) = (&self.details, Vec::new());
@@ -250,7 +216,10 @@ impl Step {
             ));
         }
         if let Some(verification) = details.verification {
-            if details.is_share {
+            if details.failure.is_some() {
+                // The log may have lost records that the consumers had read already.
+                notes.push("the error leaves the verification incomplete".to_owned());
+            } else if details.is_share {
                 notes.push("only the merged results show whether a record was lost".to_owned());
             } else if self.unacknowledged > 0 {
                 // One of them that arrived would hide a lost record in the counts.
@@ -274,15 +243,18 @@ impl Step {
         notes
     }
 
-    fn check_acknowledged(&self) -> Result<(), String> {
+    pub(crate) fn check_acknowledged(&self) -> Result<(), String> {
         match (self.unacknowledged, self.acknowledged) {
             (0, 0) => Err("no record was measured".to_owned()),
-            (0, _) => Ok(()),
+            (0, _) => match self.details.open_transactions {
+                0 => Ok(()),
+                count => Err(format!("{count} transactions were not committed in time")),
+            },
             (count, _) => Err(format!("{count} records were not acknowledged in time")),
         }
     }
 
-    fn check_consumed(&self) -> Result<(), String> {
+    pub(crate) fn check_consumed(&self) -> Result<(), String> {
         let expected = self.acknowledged.saturating_mul(self.details.fan_out.max(1).into());
         match self.consumed.filter(|_| !self.details.is_share).map(|it| expected.saturating_sub(it))
         {
@@ -291,7 +263,7 @@ impl Step {
         }
     }
 
-    fn check_verified(&self) -> Result<(), String> {
+    pub(crate) fn check_verified(&self) -> Result<(), String> {
         let Some(it) = self.details.verification else { return Ok(()) };
         let fate = if it.timed_out { "lost or late" } else { "lost" };
         match (if self.details.is_share { 0 } else { it.lost() }, it.duplicated, it.reordered) {
@@ -302,12 +274,12 @@ impl Step {
         }
     }
 
-    fn missed_its_rate(&self) -> bool {
+    pub(crate) fn missed_its_rate(&self) -> bool {
         let rate = self.target_rate.0.filter(|_| !self.details.is_share);
         rate.is_some_and(|rate| self.records_per_second < rate as f64 * SUSTAINED)
     }
 
-    fn client_ran_late(&self) -> bool {
+    pub(crate) fn client_ran_late(&self) -> bool {
         let lag = self.client_lag_p99_ms;
         self.produce.as_ref().is_some_and(|produce| lag > (produce.p99_ms / 2.0).max(0.5))
     }
@@ -369,8 +341,12 @@ pub(crate) struct Target {
     /// Of the first topic.
     pub(crate) partitions: i32,
     pub(crate) replication_factor: usize,
-    /// The values of `--topic-config`.
+    /// The configs that are set on the first topic.
     pub(crate) topic_config: Option<String>,
+    /// Its most influential configs, with the broker's defaults. `None` if they are unknown.
+    pub(crate) effective_config: Option<String>,
+    /// How many topics differ from the first in partitions, replicas or configs, if any do.
+    pub(crate) differing_topics: Option<usize>,
     /// The names of the workload and driver files.
     pub(crate) omb_files: Option<String>,
 }
@@ -432,6 +408,19 @@ mod tests {
         assert!(!is_sustained(Some(49.0), 50.0, 1_000), "the end-to-end p99 is too high");
         assert!(!is_sustained(None, 300.0, 1_000), "the consumers have fallen behind");
         assert!(!is_sustained(None, 50.0, 999), "a record is missing");
+    }
+
+    #[test]
+    fn a_backlog_that_delays_every_measured_record_is_not_sustained() {
+        let (workload, mut tally) = (Workload::default(), Tally::default());
+        tally.delivered = 1_000;
+        tally.produce.record_many(Duration::from_millis(1), 1_000);
+        tally.end_to_end.record_many(Duration::from_secs(8), 1_000);
+        let details =
+            Details { overrun_ms: 8e3, overrun_max_ms: Some(202.0), ..Details::default() };
+        let measured = Duration::ZERO..Duration::from_secs(10);
+        let step = Step::new(&workload, Rate(Some(100)), tally, measured, Vec::new(), details);
+        assert_eq!(step.check_sustained(&workload), Err("a backlog of 8,000 ms remained".into()));
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub(crate) struct Spread(Vec<f64>);
 /// How a difference compares with the variation between repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Significance {
-    /// One side has a single run, or the client limited it.
+    /// One side has a single run, or its figure is in doubt.
     Unknown,
     WithinNoise,
     BeyondNoise,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::Session;
 
+use crate::clock::ClockOffset;
 use crate::conductor::{Observed, conduct};
 use crate::details::{Backlog, Details};
 use crate::latency::Distribution;
@@ -35,6 +36,20 @@ pub fn run_step(
     stop: &AtomicBool,
     progress: &mut dyn FnMut(&Interval),
 ) -> Result<Step, String> {
+    let mut step = measure_step(session, topic, workload, rate, interval, stop, progress)?;
+    step.details.failure.take().map_or(Ok(step), Err)
+}
+
+/// Like [`run_step`], but an error after the first acknowledgement is part of the result.
+pub(crate) fn measure_step(
+    session: &mut Session,
+    topic: &str,
+    workload: &Workload,
+    rate: Rate,
+    interval: Duration,
+    stop: &AtomicBool,
+    progress: &mut dyn FnMut(&Interval),
+) -> Result<Step, String> {
     workload.check(&[rate])?;
     let survey = Survey::take(session, &workload.topic_names(topic), workload.clients_per_topic)?;
     let shared = &Shared::new(session, survey, workload, rate, interval, stop)?;
@@ -46,7 +61,7 @@ pub fn run_step(
             let session = session.fork();
             threads.push(scope.spawn(move || {
                 let result = Worker::connect(index, shared, &session)
-                    .and_then(|worker| worker.run(|tally| drop(sender.send(tally))));
+                    .map(|worker| worker.run(|tally| drop(sender.send(tally))));
                 shared.running.fetch_sub(1, SeqCst);
                 result.inspect_err(|_| stop.store(true, SeqCst))
             }));
@@ -66,9 +81,22 @@ pub fn run_step(
             totals.merge(&part);
         }
         let observed = conductor.join().map_err(|_| "the conductor panicked")?;
+        if let Some(failure) =
+            totals.details.failure.take_if(|_| shared.acknowledged.load(SeqCst) == 0)
+        {
+            return Err(failure);
+        }
+        totals.details.clock = clock_offset(shared, session);
         let measured = shared.phases.start.get()..shared.phases.end.get();
         Ok(Step::new(workload, rate, tally, measured, timeline, details(shared, totals, observed)))
     })
+}
+
+/// Measures the clock that the schedule followed, which ignores later steps of the system's.
+fn clock_offset(shared: &Shared<'_>, session: &Session) -> Option<ClockOffset> {
+    let start_at = shared.workload.start_at.filter(|_| shared.workload.is_share())?;
+    let origin = start_at - shared.phases.begin.get().as_secs_f64();
+    ClockOffset::measure(session, || (origin + shared.now().as_secs_f64()) * 1e3)
 }
 
 fn details(shared: &Shared<'_>, totals: Totals, observed: Observed) -> Details {
@@ -79,6 +107,7 @@ fn details(shared: &Shared<'_>, totals: Totals, observed: Observed) -> Details {
         is_share: workload.is_share(),
         fan_out: workload.fan_out(),
         warmup_seconds: warmup.map(|start| (start - phases.begin.get()).as_secs_f64()),
+        under_replicated: shared.watcher.under_replicated_max(),
         is_steady: observed.is_steady,
         backlog: observed.backlog.map(|backlog| Backlog { produce_while_draining, ..backlog }),
         commit: Distribution::of(totals.commits),

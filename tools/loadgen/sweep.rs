@@ -10,7 +10,7 @@ use crate::leaders::Survey;
 use crate::payload::unix_time;
 use crate::results::{Interval, Run, Step, Sustainable, Target, number, significant};
 use crate::search::Search;
-use crate::step::run_step;
+use crate::step::measure_step;
 use crate::workload::{Rate, Workload};
 
 /// A longer step gets longer intervals.
@@ -28,10 +28,8 @@ pub(crate) struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// Fails only if the topics are unavailable. A later error is part of the result, whose label
-    /// is the bootstrap servers.
-    pub(crate) fn run(mut self, bootstrap: &[String], rates: &[Rate]) -> Result<Run, String> {
-        let target = self.describe(bootstrap)?;
+    /// An error is part of the result, whose label is the bootstrap servers.
+    pub(crate) fn run(mut self, target: Target, rates: &[Rate]) -> Run {
         let (started_unix_ms, mut steps) = (unix_time().as_millis() as u64, Vec::new());
         let mut search = Search::default();
         let result = match self.workload.find_rate {
@@ -39,7 +37,7 @@ impl Sweep<'_> {
             false => self.each(rates, &mut steps),
         };
         let found = Sustainable { p99_ms: self.workload.p99_ms, records_per_second: search.passed };
-        Ok(Run {
+        Run {
             format: Run::FORMAT,
             label: target.bootstrap_server.clone(),
             started_unix_ms,
@@ -48,10 +46,11 @@ impl Sweep<'_> {
             error: result.err(),
             steps,
             sustainable: self.workload.find_rate.then_some(found),
-        })
+        }
     }
 
-    fn describe(&mut self, bootstrap: &[String]) -> client::Result<Target> {
+    /// Waits until the topics are available. Leaves out their configs.
+    pub(crate) fn describe(&mut self, bootstrap: &[String]) -> client::Result<Target> {
         let survey = Survey::take(self.session, &self.workload.topic_names(self.topic), false)?;
         let mut versions = SortedSet::new();
         for (id, _) in survey.leaders.leading_brokers() {
@@ -61,7 +60,7 @@ impl Sweep<'_> {
         let (topic, partitions) = (self.topic, survey.topics.all()[0].partitions.len() as i32);
         let topics = match self.workload.topics {
             1 => format!("Topic {topic}:"),
-            count => format!("Topics {topic}-0 to {topic}-{}: each has", count - 1),
+            count => format!("Topics {topic}-0 to {topic}-{}: the first has", count - 1),
         };
         let replication_factor = survey.replication_factor;
         (self.progress)(&format!("Brokers: {versions}"));
@@ -78,6 +77,8 @@ impl Sweep<'_> {
             partitions,
             replication_factor,
             topic_config: None,
+            effective_config: None,
+            differing_topics: None,
             omb_files: None,
         })
     }
@@ -122,7 +123,7 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Appends the step to `steps`, even if it is interrupted.
+    /// Appends the step to `steps`, even if it fails or is interrupted.
     fn step<'s>(
         &mut self,
         workload: &Workload,
@@ -133,7 +134,7 @@ impl Sweep<'_> {
         let seconds = workload.duration + workload.backlog_build_time(rate).as_secs_f64();
         let interval = Duration::from_secs_f64((seconds / INTERVALS_MAX).ceil());
         let mut progress = |point: &Interval| (self.progress)(&progress_line(workload, point));
-        steps.push(run_step(
+        steps.push(measure_step(
             self.session,
             self.topic,
             workload,
@@ -142,9 +143,11 @@ impl Sweep<'_> {
             self.stop,
             &mut progress,
         )?);
-        match self.stop.load(Ordering::SeqCst) {
-            true => Err("interrupted".to_owned()),
-            false => Ok(&steps[steps.len() - 1]),
+        let step = &steps[steps.len() - 1];
+        match &step.details.failure {
+            Some(failure) => Err(failure.clone()),
+            None if self.stop.load(Ordering::SeqCst) => Err("interrupted".to_owned()),
+            None => Ok(step),
         }
     }
 }

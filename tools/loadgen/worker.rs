@@ -16,13 +16,14 @@ use protocol::{ApiKey, ErrorCode, Str};
 
 use self::consuming::Reader;
 use self::producing::Writer;
-use crate::details::{Details, Pause, Verification};
+use crate::details::{Details, Pause, Stall, Verification, combine};
 use crate::latency::Latencies;
 use crate::leaders::Leaders;
 use crate::link::Pending;
 use crate::payload::Payload;
 use crate::pool::{COORDINATOR, Destination, Key, Pool};
 use crate::results::Tally;
+use crate::search::overrun_max_ms;
 use crate::shared::{NEVER, Shared, TICK};
 
 /// How long outstanding records may take after an interruption.
@@ -87,6 +88,11 @@ struct Meter {
     idle_while_draining: Duration,
     /// When a record was last acknowledged or consumed.
     last_completed: Duration,
+    /// The lowest latencies, with those of the warm-up.
+    fastest_produce: Option<Duration>,
+    fastest_delivery: Option<Duration>,
+    /// The most by which a record arrived before it was due.
+    early: Duration,
     produce_pause: LongestPause,
     consume_pause: LongestPause,
 }
@@ -123,11 +129,26 @@ impl LongestPause {
 }
 
 impl Worker<'_> {
-    /// Reports a tally for each full interval. Returns the rest.
-    pub(crate) fn run(mut self, report: impl Fn(Tally)) -> Result<(Tally, Totals), String> {
+    /// Reports a tally for each full interval. Returns the rest, even after an error.
+    pub(crate) fn run(mut self, report: impl Fn(Tally)) -> (Tally, Totals) {
+        let (outcome, now) = (self.drive(report), self.shared.now());
+        self.meter.verification.timed_out = outcome != Ok(true);
+        if let Err(error) = outcome {
+            self.shared.phases.end.set(now);
+            self.shared.stop.store(true, SeqCst);
+            self.totals.details.failure = Some(error);
+        }
+        let results = self.finish(now);
+        // The results are complete, and the brokers expire whatever is left open.
+        let _ = self.close(now);
+        results
+    }
+
+    /// Returns whether every record arrived before the deadline.
+    fn drive(&mut self, report: impl Fn(Tally)) -> Result<bool, String> {
         let (shared, phases) = (self.shared, &self.shared.phases);
         let connected_at = shared.now();
-        let (mut reported, mut deadline) = (Duration::ZERO, NEVER);
+        let (mut reported, mut deadline, mut ticked_at) = (Duration::ZERO, NEVER, connected_at);
         self.send_all()?;
         loop {
             let next_report = phases.start.get() + reported + shared.interval;
@@ -139,6 +160,7 @@ impl Worker<'_> {
             }
             self.serve_until(until)?;
             let now = shared.now();
+            self.measure_stall(mem::replace(&mut ticked_at, now) + TICK, now);
             self.maintain(now)?;
             while now >= phases.start.get() + reported + shared.interval {
                 report(mem::take(&mut self.tally));
@@ -156,12 +178,30 @@ impl Worker<'_> {
             deadline = deadline.min(phases.end.get() + shared.timeout);
             let is_complete = self.advance(now, connected_at)?;
             if is_complete || now >= deadline {
-                self.meter.verification.timed_out = !is_complete;
-                let results = self.finish(now);
-                // The results are complete, and the brokers expire whatever is left open.
-                let _ = self.close(now);
-                return Ok(results);
+                return Ok(is_complete);
             }
+        }
+    }
+
+    /// A stall delays many records but only one timer, so the lag of the timers hides it.
+    fn measure_stall(&mut self, due: Duration, now: Duration) {
+        let (start, end) = (self.shared.phases.start.get(), self.shared.phases.end.get());
+        let since = due.max(start);
+        let stall = (since < now.min(end)).then(|| Stall {
+            ms: (now - since).as_secs_f64() * 1e3,
+            at_seconds: (since - start).as_secs_f64(),
+        });
+        combine(&mut self.totals.details.client_stall, &stall, Stall::longer);
+    }
+
+    /// Counts a throttle time that reaches into the measurement.
+    fn measure_throttle(&mut self, ms: i32) {
+        let (shared, details) = (self.shared, &mut self.totals.details);
+        if let Ok(ms @ 1..) = u32::try_from(ms)
+            && shared.now() + Duration::from_millis(ms.into()) > shared.phases.start.get()
+        {
+            details.throttled_responses += 1;
+            details.throttle_max_ms = details.throttle_max_ms.max(ms);
         }
     }
 
@@ -336,6 +376,7 @@ impl Worker<'_> {
     }
 
     fn on_response(&mut self, key: Key, sent: Pending, frame: Bytes) -> Result<(), String> {
+        self.measure_throttle(sent.leading_throttle_ms(&frame).unwrap_or(0));
         let error = match sent.api {
             ApiKey::Produce => return self.on_produce_response(key, sent, frame),
             ApiKey::Fetch => return self.on_fetch_response(key, &sent, frame),
@@ -363,6 +404,9 @@ impl Worker<'_> {
                 }
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
                     error.hint("the leader has lost acknowledged records")
+                }
+                ErrorCode::MESSAGE_TOO_LARGE => {
+                    error.hint("--batch-size and --record-size must fit max.message.bytes")
                 }
                 _ => error,
             };
@@ -408,6 +452,11 @@ impl Worker<'_> {
             busy(meter.idle, end.saturating_sub(start)).max(busy(meter.idle_while_draining, drain));
         let last = meter.last_completed;
         details.overrun_ms = last.saturating_sub(end).as_secs_f64() * 1e3;
+        let fastest = meter.fastest_produce.max(meter.fastest_delivery).unwrap_or_default();
+        details.overrun_max_ms = Some(overrun_max_ms(shared.workload, fastest.as_secs_f64() * 1e3));
+        details.read_on_ms =
+            (!self.readers.is_empty()).then(|| now.saturating_sub(end).as_secs_f64() * 1e3);
+        details.early_ms = meter.early.as_secs_f64() * 1e3;
         details.produce_pause = meter.produce_pause.result(shared);
         details.consume_pause = meter.consume_pause.result(shared);
         details.verification = shared.workload.verify.then_some(meter.verification);

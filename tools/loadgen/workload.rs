@@ -15,6 +15,9 @@ const SECONDS_MAX: f64 = 7.0 * 86_400.0;
 const RECORD_OVERHEAD_BYTES: usize = 10;
 /// A length or offset delta from here on takes a third byte.
 const SHORT_VARINT_MAX: usize = 8_000;
+/// A codec enlarges data that does not compress by at most these bytes and this fraction.
+const CODEC_HEADER_BYTES: usize = 64;
+const CODEC_GROWTH_DIVISOR: usize = 256;
 pub(crate) const KEY_BYTES: usize = 10;
 /// The start of a value with `--verify`: the step, the time, the producer and its count.
 pub(crate) const VERIFIED_STAMP_BYTES: usize = 24;
@@ -81,7 +84,7 @@ pub struct Workload {
     #[arg(long, value_name = "RATIO", conflicts_with = "payload_file")]
     #[arg(value_parser = |text: &str| number_in(0.0, 1.0, text))]
     pub random_ratio: Option<f64>,
-    /// Distinct values for --random-ratio.
+    /// Distinct values for --random-ratio, as far as they fit into 64 MiB.
     #[arg(long, default_value_t = 1_000, value_name = "COUNT")]
     #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub payload_pool: u32,
@@ -379,9 +382,12 @@ impl Workload {
         self.record_size as usize + key + RECORD_OVERHEAD_BYTES
     }
 
-    /// How many records fit into `bytes`, and at least one.
+    /// How many records fit into `bytes` even if they do not compress, and at least one.
     pub(crate) fn records_in(&self, bytes: u32) -> usize {
-        let room = (bytes as usize).saturating_sub(records::HEADER_BYTES);
+        let mut room = (bytes as usize).saturating_sub(records::HEADER_BYTES);
+        if self.codec() != Codec::None {
+            room = room.saturating_sub(CODEC_HEADER_BYTES + room / CODEC_GROWTH_DIVISOR);
+        }
         let mut record = self.record_bytes();
         // Without these bytes, a batch of 1 MiB would exceed Kafka's default limit.
         if record > SHORT_VARINT_MAX {

@@ -1,5 +1,6 @@
 //! `corelane bench`, as its user runs it.
 
+mod distortions;
 mod reports;
 mod workloads;
 
@@ -109,7 +110,7 @@ fn leader_changes_lose_no_record() {
     let mut running = against(cluster.node(1), &dir, line);
     running.wait_for(" 1 s ");
     cluster.node(1).kill();
-    running.finish().ok().says("retried");
+    running.finish().ok().says("retried").says("under-replicated");
     for (drill, _dir) in drills {
         drill.finish().ok().says("all 400 acknowledged records arrived once and in order");
     }

@@ -199,11 +199,12 @@ impl Delivery<'_> {
     ) -> Result<(), BatchError> {
         let (shared, now, workload) = (self.shared, self.now, self.shared.workload);
         let (begin, start) = (shared.phases.begin.get(), shared.phases.start.get());
-        let (mut oldest, consumed_before) = (None, self.meter.consumed);
+        let (mut oldest, mut newest, consumed_before) = (None, begin, self.meter.consumed);
         cursor.read(data, |verifier, value| {
             let Some(stamp) = Stamp::read(shared.id, value) else { return };
             let scheduled = begin + stamp.scheduled;
             oldest.get_or_insert(scheduled);
+            newest = newest.max(scheduled);
             self.meter.consumed += 1;
             if scheduled >= start {
                 self.tally.end_to_end.record(now.saturating_sub(scheduled));
@@ -242,6 +243,9 @@ impl Delivery<'_> {
             let previous = mem::replace(&mut cursor.delivered_at, now);
             self.meter.consume_pause.observe(partition, oldest.max(previous).max(earliest), now);
             self.meter.last_completed = now;
+            self.meter.early = self.meter.early.max(newest.saturating_sub(now));
+            let fastest = self.meter.fastest_delivery.get_or_insert(Duration::MAX);
+            *fastest = now.saturating_sub(newest).min(*fastest);
         }
         Ok(())
     }

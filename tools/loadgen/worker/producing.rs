@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::CompactSort;
 use bytes::Bytes;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{ApiKey, ErrorCode, ProduceRequest, Records};
+use protocol::{ApiKey, ErrorCode, ProduceRequest, ProduceResponse, Records};
 
 use super::{Stage, Worker};
 use crate::link::Pending;
@@ -56,7 +56,13 @@ impl Worker<'_> {
         sent: Pending,
         frame: Bytes,
     ) -> Result<(), String> {
-        let (now, response) = (self.shared.now(), sent.decode::<ProduceRequest>(frame)?);
+        let now = self.shared.now();
+        // Even if the run ends here, each batch must count as acknowledged or as unacknowledged.
+        let (response, mut outcome) = match sent.decode::<ProduceRequest>(frame) {
+            Ok(response) => (response, Ok(())),
+            Err(error) => (ProduceResponse::default(), Err(error)),
+        };
+        self.measure_throttle(response.throttle_time_ms);
         let mut results = Vec::with_capacity(sent.batches.len());
         for result in &response.responses {
             let topic = self.shared.topics.find(&result.name, result.topic_id);
@@ -68,7 +74,11 @@ impl Worker<'_> {
         }
         for batch in sent.batches {
             let found = results.binary_search_by_key(&batch.partition, |it| it.0);
-            let result = results[found.map_err(|_| "a response omits a partition")?].1;
+            let Ok(result) = found.map(|index| results[index].1) else {
+                outcome = outcome.and(Err("a response omits a partition".to_owned()));
+                self.writers[key.client].producer.retry(now, batch);
+                continue;
+            };
             if result.error_code == ErrorCode::NONE {
                 self.measure(now, &batch, result.base_offset);
                 self.writers[key.client].producer.acknowledge(&batch);
@@ -78,11 +88,12 @@ impl Worker<'_> {
             let follows_gap = result.error_code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
                 && batch.sequence.is_some_and(|it| it.is_pipelined);
             if !follows_gap {
-                self.on_error(ApiKey::Produce, result.error_code, result.error_message.as_ref())?;
+                let text = result.error_message.as_ref();
+                outcome = outcome.and(self.on_error(ApiKey::Produce, result.error_code, text));
             }
             self.writers[key.client].producer.retry(now, batch);
         }
-        Ok(())
+        outcome
     }
 
     /// Returns a retriable error.
@@ -115,6 +126,9 @@ impl Worker<'_> {
         }
         let shared = self.shared;
         for Writer { producer, .. } in &self.writers {
+            let transactions = producer.transactions.as_ref().filter(|it| it.is_initialized());
+            self.totals.details.open_transactions +=
+                u32::from(transactions.is_some_and(|it| !it.is_idle()));
             producer.unsent(shared.phases.start.get(), |time, count| {
                 self.tally.abandoned.record_many(now.saturating_sub(time), count);
             });
@@ -176,6 +190,8 @@ impl Worker<'_> {
         let previous = Duration::from_nanos(latest.nanoseconds.swap(now.as_nanos() as u64, SeqCst));
         self.meter.acknowledged += count;
         (self.tally.last_acknowledged, self.meter.last_completed) = (now, now);
+        let fastest = self.meter.fastest_produce.get_or_insert(Duration::MAX);
+        *fastest = (now - batch.records[batch.records.len() - 1].scheduled).min(*fastest);
         if now < start {
             self.meter.warmup.extend(shared.workload.warmup_max.map(|_| now - oldest));
             return;

@@ -47,6 +47,14 @@ fn the_results_of_two_processes_merge_into_those_of_all_their_records() {
     }
     assert!(read(&dir, "run.html").contains("all 200 acknowledged records arrived once"));
     assert!(read(&dir, "hdr/produce-400.hgrm").ends_with(" 200]\n"));
+    // Each process has compared its clock with the controller's. Now one is a minute ahead.
+    let mut ahead: Value = serde_json::from_str(&read(&dir, "1.json")).unwrap();
+    for bound in ["low_ms", "high_ms"] {
+        let ms = &mut ahead["steps"][0]["clock"][bound];
+        *ms = (ms.as_f64().unwrap() + 60e3).into();
+    }
+    fs::write(dir.path().join("ahead.json"), ahead.to_string()).unwrap();
+    report("0.json ahead.json").ok().says("clocks differ by at least").says("(clocks disagree)");
     report("0.json").fails().says("of 2 clients, these are missing: 1");
     report("0.json 1.json --json ./1.json").fails().says("would overwrite");
 }
@@ -69,6 +77,7 @@ fn a_comparison_judges_differences_by_the_spread_of_the_repeats() {
             let step = &mut run["steps"][0];
             step["end_to_end"]["p99_ms"] = (*p99).into();
             (step["client_busy"], step["client_lag_p99_ms"]) = (client_busy.into(), 0.into());
+            step["client_stall"].take();
             files.push(format!("{}.json", files.len()));
             fs::write(dir.path().join(&files[files.len() - 1]), run.to_string()).unwrap();
         }
