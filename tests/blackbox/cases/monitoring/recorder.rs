@@ -59,11 +59,12 @@ fn a_paused_follower_is_in_its_own_recording_and_its_leaders_also_after_a_crash(
 }
 
 fn saved(path: &std::path::Path, node: i32) -> Vec<Event> {
-    let (mut file, recorder) = (fs::File::open(path).unwrap(), recording::Recorder::default());
+    let (mut file, recorder) =
+        (fs::File::open(path).expect("it exists"), recording::Recorder::default());
     let read = |_, slot: &mut [u8]| file.read_exact(slot).is_ok();
     recording::FileRing::load(recorder.clone(), (blackbox::CLUSTER_ID, node), read);
     let page = recording::Query::ALL.run(&recorder, node, 0, 0);
-    page.entries().unwrap().into_iter().map(|it| it.event).collect()
+    page.entries().expect("valid blocks").into_iter().map(|it| it.event).collect()
 }
 
 #[test]
