@@ -7,6 +7,7 @@ use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
+use client_stats::PageRequest;
 use cluster_state::CopyStatus;
 use io_api::Space;
 use network::descriptor;
@@ -43,6 +44,10 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeLogDirsRequest = frame.body()?;
+    if let Some(request) = PageRequest::read(&request.unknown_tags) {
+        list_clients(exchange, request);
+        return Ok(());
+    }
     if request.unknown_tags.get(TRAFFIC_TAG).is_some() {
         traffic::handle(exchange);
         return Ok(());
@@ -71,6 +76,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         exchange.measure_disk_space(u16::try_from(index).expect("directories are few"));
     }
     Ok(())
+}
+
+/// It asks no other shard, so a flooded one cannot delay the answer.
+fn list_clients(exchange: &mut Exchange<'_>, request: PageRequest) {
+    let page = exchange.cx.setup.budgets.clients.page(exchange.cx.now.mono, request);
+    let response = DescribeLogDirsResponse { unknown_tags: page.tags(), ..Default::default() };
+    exchange.respond::<DescribeLogDirsRequest>(&response);
 }
 
 impl Continuation for DescribeLogDirs {

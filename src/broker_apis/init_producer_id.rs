@@ -5,7 +5,7 @@ use acl::Resource::{Cluster, Topic, TransactionalId};
 use acl::{Access, CLUSTER_NAME};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::Exchange;
-use network::descriptor;
+use network::{Counter, descriptor};
 use protocol::{
     DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame,
 };
@@ -62,6 +62,12 @@ fn authorize(access: Access<'_>, transactional_id: Option<&str>) -> Result<(), E
 }
 
 fn respond(exchange: &mut Exchange<'_>, result: Result<Producer, ErrorCode>) {
+    // A known transactional id keeps its producer id, with a higher epoch.
+    if result.is_ok_and(|it| it.epoch.0 == 0)
+        && let Some(counts) = exchange.client_counts()
+    {
+        counts[Counter::ProducerIds] += 1;
+    }
     exchange.respond::<InitProducerIdRequest>(&response(exchange.request().version, result));
 }
 

@@ -11,7 +11,7 @@ pub(crate) mod spare_cores;
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
 use commitlog::SetAsideFiles;
 use config::BrokerConfig;
-use network::{LogLimits, NodeUsage, RequestMemory};
+use network::{ClientTable, LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
 use tiering::read::ReadBudgets;
 
@@ -70,6 +70,8 @@ pub struct Budgets {
     pub(crate) spare_cores: SpareCores,
     /// What clients have used of their quotas.
     pub client_usage: NodeUsage,
+    /// What each client has recently done.
+    pub clients: ClientTable,
     /// The memory for the responses to the node's replica fetches.
     pub(crate) replica_fetches: FetchMemory,
     /// `leader.replication.throttled.rate`.
@@ -130,6 +132,7 @@ impl Budgets {
                 resources.memory_bytes / 8,
             ),
             client_usage: NodeUsage::default(),
+            clients: ClientTable::default(),
             replica_fetches: FetchMemory::new(
                 resources.config,
                 resources.data_shards,

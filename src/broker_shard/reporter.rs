@@ -16,7 +16,8 @@ use broker_services::log_dirs::{LogDirManager, LogDirs};
 use broker_services::share::{DeadLetterWriter, SharePartitions};
 use broker_services::tiering::Tiering;
 use io_api::Effect;
-use telemetry::{DataReport, LogDirReport, Schedule, ShardLoad, TrafficHistory};
+use quota::Survey;
+use telemetry::{DataReport, LogDirReport, QuotaReport, Schedule, ShardLoad, TrafficHistory};
 
 use crate::handlers::Handlers;
 
@@ -40,6 +41,7 @@ enum Stage {
     Groups(GroupCursor),
     ShareOffsets(ShareCursor),
     LedSharePartitions(usize),
+    Quotas(Box<Survey>),
     Replicas,
     Tiering(usize),
     Rest,
@@ -94,8 +96,15 @@ impl Reporter {
             }
             Stage::LedSharePartitions(from) => {
                 let cursor = sources.shares.list(from, cx.setup.tuning, &mut report);
-                cursor.map_or(Stage::Replicas, Stage::LedSharePartitions)
+                match cursor {
+                    Some(cursor) => Stage::LedSharePartitions(cursor),
+                    None if cx.setup.is_primary() && !sources.handlers.quotas().is_empty() => {
+                        Stage::Quotas(Box::default())
+                    }
+                    None => Stage::Replicas,
+                }
             }
+            Stage::Quotas(survey) => survey_quotas(cx, sources.handlers, survey, &mut report),
             Stage::Replicas => {
                 let traffic = sources.handlers.topic_traffic();
                 let count = |topic, counters| traffic.add(cx.image, topic, counters);
@@ -116,6 +125,27 @@ impl Reporter {
         };
         self.draft = Some((report, next));
     }
+}
+
+fn survey_quotas(
+    cx: &Context<'_>,
+    handlers: &Handlers,
+    mut survey: Box<Survey>,
+    report: &mut DataReport,
+) -> Stage {
+    if !handlers.quotas().survey(cx.now.mono, &mut survey) {
+        return Stage::Quotas(survey);
+    }
+    report.quotas_omitted = survey.omitted;
+    report.quotas.extend(survey.listed.into_iter().flatten().map(|it| QuotaReport {
+        quota: it.kind.name(),
+        user: it.entity.user.unwrap_or_default(),
+        client_id: it.entity.client_id.unwrap_or_default(),
+        rate: it.rate,
+        limit: it.limit,
+        throttle_time: it.throttle_time,
+    }));
+    Stage::Replicas
 }
 
 fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {

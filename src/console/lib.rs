@@ -5,9 +5,9 @@
 //! rendered from a [`Sample`] of the node and its [`History`], or from what the brokers have
 //! reported (decision 0053).
 //!
-//! Depends on: `balancer`, `base`, `cluster_state`, `config`, `group`, `metadata`, `protocol`,
-//! `record_search`, `telemetry`. Deliberately absent: sockets, threads and clocks, which are in
-//! `httpd`, `cluster_query` and `corelane`, and any way to change the node.
+//! Depends on: `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`, `metadata`,
+//! `protocol`, `record_search`, `telemetry`. Deliberately absent: sockets, threads and clocks,
+//! which are in `httpd`, `cluster_query` and `corelane`, and any way to change the node.
 
 mod access;
 mod api;
@@ -24,6 +24,7 @@ mod settings;
 mod tests;
 
 pub use access::Access;
+pub use api::clients::ClientsView;
 pub use api::cluster_view::ClusterView;
 pub use api::health::cluster_health;
 pub use api::lookup::{Brokers, Lookup};

@@ -6,19 +6,21 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use crate::api::params::Params;
 use crate::{
-    ClusterView, History, Lookup, Probe, Process, Sample, Settings, api, metrics, response,
+    ClientsView, ClusterView, History, Lookup, Probe, Process, Sample, Settings, api, metrics,
+    response,
 };
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The console's files: path, content type and content.
-const ASSETS: [(&str, &str, &str); 24] = [
+const ASSETS: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("web/index.html")),
     ("/console.css", "text/css; charset=utf-8", include_str!("web/console.css")),
     ("/icon.svg", "image/svg+xml", include_str!("web/icon.svg")),
     ("/api.js", SCRIPT, include_str!("web/api.js")),
     ("/brokers.js", SCRIPT, include_str!("web/brokers.js")),
     ("/chart.js", SCRIPT, include_str!("web/chart.js")),
+    ("/clients.js", SCRIPT, include_str!("web/clients.js")),
     ("/dom.js", SCRIPT, include_str!("web/dom.js")),
     ("/format.js", SCRIPT, include_str!("web/format.js")),
     ("/groups.js", SCRIPT, include_str!("web/groups.js")),
@@ -50,6 +52,8 @@ pub enum Route {
     View(View),
     /// The same, from a snapshot of all brokers.
     Cluster(ClusterView),
+    /// The clients, for which all brokers are queried.
+    Clients(ClientsView),
     /// The health of the cluster, from the metadata and from a snapshot if one is ready.
     Health,
     /// A resource that waits for one broker.
@@ -81,6 +85,12 @@ impl Route {
             return Self::of_cluster(resource, Params::of(request.uri()), settings).unwrap_or_else(
                 |error| Self::Fixed(response::text(StatusCode::BAD_REQUEST, &error)),
             );
+        }
+        if path.strip_prefix(api::PREFIX) == Some("clients") {
+            return match ClientsView::parse(&Params::of(request.uri())) {
+                Ok(view) => Self::Clients(view),
+                Err(error) => Self::Fixed(response::text(StatusCode::BAD_REQUEST, &error)),
+            };
         }
         if path == "/metrics" || path.starts_with(api::PREFIX) {
             return Self::View(View(request.uri().clone()));

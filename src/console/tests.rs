@@ -1,3 +1,4 @@
+mod clients;
 mod cluster_view;
 mod followers;
 mod health;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use metadata::Image;
 use sasl::{Environment, Failure, NodeSasl, POLL_INTERVAL, Reply, ServerSession, TokenCredentials};
 
+use crate::activity;
 use crate::budget::MemoryBudget;
 use crate::connection::{Claim, Connection, Stage};
 
@@ -160,6 +161,7 @@ impl Authenticator {
                 let at = now.mono + session.listener().failure_delay;
                 self.timers.set(at, (token, Task::Reject(response)));
                 self.cancel_timeout(token);
+                connection.activity.failure = Some(activity::Failure::Login);
                 audit(&self.failures, now.mono, connection, &failure);
             }
         }

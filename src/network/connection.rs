@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use io_api::{Effects, Part, SocketEffect, SocketId};
 use sasl::ServerSession;
 
+use crate::activity::Activity;
 use crate::arrivals::Arrivals;
 use crate::budget::{Account, MemoryBudget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES};
@@ -18,6 +19,7 @@ use crate::limits::{Limits, READ_AHEAD_BYTES_MIN};
 use crate::locality::{Locality, Route};
 use crate::metrics::{Delivery, Kind, RequestMetrics};
 use crate::table::ApiTable;
+use crate::throttling::Mute;
 
 /// The largest request that is not bulk.
 const LIGHT_BYTES_MAX: usize = 64 << 10;
@@ -133,8 +135,9 @@ pub(crate) struct Connection {
     sent_at: Instant,
     pub(crate) listener: u16,
     pub(crate) identity: Identity,
-    /// Whether a quota keeps its next request from starting.
-    pub(crate) is_muted: bool,
+    pub(crate) activity: Activity,
+    /// Set while a quota keeps its next request from starting.
+    pub(crate) muted: Option<Mute>,
     pub(crate) locality: Locality,
     /// Set on a SASL listener.
     pub(crate) session: Option<Box<ServerSession>>,
@@ -170,7 +173,8 @@ impl Connection {
             sent_at: now,
             listener,
             identity: Identity::CLIENT,
-            is_muted: false,
+            activity: Activity::default(),
+            muted: None,
             locality: Locality::default(),
             session: None,
             awaits_login: false,
@@ -218,7 +222,7 @@ impl Connection {
     }
 
     pub(crate) fn unmute(&mut self, now: Instant) {
-        (self.is_muted, self.resumed_at) = (false, now);
+        (self.muted, self.resumed_at) = (None, now);
     }
 
     /// The budget has granted what the connection was queued for.
@@ -342,7 +346,11 @@ impl Connection {
         let may_start = may_start && !(self.locality.is_moving() && self.stage == Stage::Open);
         // A claimed length reserves nothing until the peer has filled its read-ahead.
         let reads_ahead = self.wants_bytes && self.frames.missing_bytes(length) > 0;
-        if !may_start || reads_ahead || self.is_muted || self.unsent_bytes > limits.unsent_bytes {
+        if !may_start
+            || reads_ahead
+            || self.muted.is_some()
+            || self.unsent_bytes > limits.unsent_bytes
+        {
             return Ok(None);
         }
         let tier = if self.is_light(length) { Tier::Light } else { Tier::Bulk };
@@ -589,13 +597,14 @@ impl Connection {
         if !self.locality.is_moving() {
             return None;
         }
-        let is_idle = self.in_flight.is_empty() && self.unsent.is_empty() && !self.is_muted;
+        let is_idle = self.in_flight.is_empty() && self.unsent.is_empty() && self.muted.is_none();
         if !is_idle || self.awaits_login || self.stage != Stage::Open {
             return None;
         }
         let route = self.locality.take_route()?;
         self.frames = self.take_input(budget);
         self.is_paused = false;
+        self.activity.handle.leave_shard();
         Some(route)
     }
 
@@ -684,7 +693,8 @@ impl Connection {
             metrics.delivered(now, &unsent.delivery, &self.client);
         }
         self.outbox.clear();
-        (self.in_flight_bytes, self.unsent_bytes, self.is_muted) = (0, 0, false);
+        self.activity.fetch_counter = None;
+        (self.in_flight_bytes, self.unsent_bytes, self.muted) = (0, 0, None);
         self.stage = Stage::Draining;
         unanswered
     }

@@ -4,9 +4,10 @@
 //! it splits streams into requests, admits them within a memory budget and sends responses in
 //! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!
-//! Depends on: `base`, `protocol`, `acl`, `io_api`, `metadata`, `quota`, `sasl`, `telemetry`.
-//! Deliberately absent: request handlers.
+//! Depends on: `base`, `protocol`, `acl`, `io_api`, `metadata`, `quota`, `sasl`, `telemetry`,
+//! `client_stats`. Deliberately absent: request handlers.
 
+mod activity;
 pub mod apis;
 mod arrivals;
 mod authentication;
@@ -40,6 +41,10 @@ pub use base::Principal;
 pub use bind::{Bound, bound};
 pub use budget::RequestMemory;
 pub use class::{Class, Role};
+pub use client_stats::{
+    BusyClient, ClientInterval, ClientName, ClientTable, Counter, Counts, ThrottledClient,
+    pattern as client_id_pattern,
+};
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};
 pub use error_codes::ErrorCodes;

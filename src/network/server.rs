@@ -4,6 +4,7 @@
 //! answers each with [`Server::respond`]. `S` is the machine's own state of a pending request.
 
 mod brokers;
+mod clients;
 mod dismissal;
 mod open_ended;
 mod reporting;
@@ -27,6 +28,7 @@ use protocol::{ApiKey, RequestFrame};
 use quota::{ClientQuotas, ConnectionChange, NodeUsage, Window};
 use sasl::{ListenerSasl, NodeSasl};
 
+use crate::activity::Failure;
 use crate::authentication::{Authenticator, Next};
 use crate::budget::{Account, MemoryBudget, ORDINARY_REQUEST_BYTES_MAX, RequestMemory};
 use crate::class::{Class, Role};
@@ -40,8 +42,9 @@ use crate::locality::{ConnectionWork, Crowding, Route, Source, Traffic};
 use crate::log_limits::LogLimits;
 use crate::metrics::RequestMetrics;
 use crate::table::ApiTable;
-use crate::throttling::Metering;
+use crate::throttling::{Metering, Mute, Throttle};
 use brokers::Registrations;
+use clients::Clients;
 use reporting::ListenerCounts;
 
 /// Size of the tables. The driver bounds connections, and the budget requests, far below it.
@@ -105,6 +108,7 @@ enum Timer {
     Flush(SocketId),
     Probation(Token),
     CancelMove(Token),
+    Clients,
 }
 
 /// A connection between two shards.
@@ -128,6 +132,7 @@ pub struct Server<S> {
     /// Their connections may still be on the way to this shard.
     removed_listeners: Vec<u16>,
     registrations: Registrations,
+    clients: Clients,
     changes: Vec<ConnectionChange>,
     connections: Slab<Connection>,
     by_socket: RecentMap<SocketId, Token>,
@@ -166,6 +171,7 @@ impl<S: Default> Server<S> {
             quotas: ClientQuotas::new(Window::default(), NodeUsage::default()),
             removed_listeners: Vec::new(),
             registrations: Registrations::default(),
+            clients: Clients::default(),
             changes: Vec::new(),
             metrics: RequestMetrics::new(settings.role),
             listener_counts: ListenerCounts::default(),
@@ -274,6 +280,11 @@ impl<S: Default> Server<S> {
         let Some(&token) = self.by_socket.get(&socket) else { return };
         let connection = self.connections.get_mut(token).expect("it is open");
         self.work = self.work.wrapping_add(connection.locality.count_bytes(bytes));
+        self.clients.count_sent(now, connection, bytes);
+        if self.clients.needs_timer() {
+            // Otherwise the machine may skip the end of the turn.
+            self.ready.push_back(token);
+        }
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         if connection.sent(now, bytes, &mut self.budget, &mut self.metrics) {
             self.ready.push_back(token);
@@ -481,7 +492,8 @@ impl<S: Default> Server<S> {
         claim: Claim,
     ) -> Result<(Token, RequestFrame), String> {
         let Claim { account, cost: charged_bytes, .. } = claim;
-        let metering = Metering::new(account.class, frame.len());
+        let bytes = frame.len();
+        let metering = Metering::new(account.class, bytes);
         self.budget.add_work(account, REQUEST_WORK);
         if account.class != Class::Produce {
             self.budget.add_work(account, frame.len());
@@ -511,6 +523,7 @@ impl<S: Default> Server<S> {
         {
             return Err("its listener was removed".to_owned());
         }
+        self.clients.count_request(now, connection, &context, (&frame, bytes));
         let has_quotas = !self.quotas.is_empty();
         let throttle = has_quotas.then(|| metering.start(now, &mut self.quotas, &context));
         let state = Some(S::default());
@@ -612,6 +625,7 @@ impl<S: Default> Server<S> {
         if parts.is_empty() || connection.stage() != Stage::Open {
             self.metrics.finish(now, delivery.trace);
         }
+        self.clients.count_response(now, connection, &parts);
         connection.respond(request, delivery, parts, &mut self.budget);
         if connection.needs_poll() {
             self.ready.push_back(token);
@@ -627,6 +641,7 @@ impl<S: Default> Server<S> {
         let mut parts = vec![Part::Bytes(frame)];
         self.count_encoded_errors(request, &parts);
         if self.apply_quotas(now, request, &mut parts) < throttle {
+            let throttle = Throttle { quota: None, time: throttle };
             self.mute(now, self.requests.get(request)?.connection, throttle);
         }
         self.respond(now, request, parts)
@@ -686,7 +701,7 @@ impl<S: Default> Server<S> {
         let Some(entry) = self.requests.get(request) else { return Duration::ZERO };
         let throttle = entry.metering.finish(now, &mut self.quotas, &entry.context, response);
         self.mute(now, entry.connection, throttle);
-        throttle
+        throttle.time
     }
 
     /// Makes a Fetch subject to quotas. Returns the limit on its records, if it has one.
@@ -701,13 +716,15 @@ impl<S: Default> Server<S> {
         entry.is_none_or(|it| it.metering.admit_fetch(now, &mut self.quotas, &it.context))
     }
 
-    fn mute(&mut self, now: Instant, token: Token, duration: Duration) {
-        if !duration.is_zero()
+    fn mute(&mut self, now: Instant, token: Token, throttle: Throttle) {
+        if !throttle.time.is_zero()
             && let Some(connection) = self.connections.get_mut(token)
             && connection.stage() == Stage::Open
         {
-            connection.is_muted = true;
-            self.set_connection_timer(token, now + duration, Timer::Unmute(token));
+            self.clients.count_throttle(now, connection, throttle);
+            let until = now + throttle.time;
+            connection.muted = Some(Mute { quota: throttle.quota, until });
+            self.set_connection_timer(token, until, Timer::Unmute(token));
         }
     }
 
@@ -800,6 +817,7 @@ impl<S: Default> Server<S> {
         while let Some(timer) = self.timers.expired(now) {
             match timer {
                 Timer::Idle => self.close_idle(now, effects),
+                Timer::Clients => self.flush_clients(now),
                 Timer::StallCheck => {
                     self.demote_slow(now);
                     self.close_stalled(now, effects);
@@ -850,12 +868,15 @@ impl<S: Default> Server<S> {
             let Some(connection) = self.connections.get_mut(token) else { continue };
             connection.end_of_turn(&mut self.budget, effects);
             if connection.is_drained() {
-                self.connections.remove(token);
+                self.remove_drained(now, token);
             } else if let Some(route) = connection.detach(&mut self.budget) {
                 self.depart(token, route);
             }
         }
         self.touched.clear();
+        if self.clients.needs_timer() {
+            self.flush_clients(now);
+        }
         if !self.next_turn.is_empty() {
             self.ready.extend(self.next_turn.drain(..));
         }
@@ -910,8 +931,10 @@ impl<S: Default> Server<S> {
 
     #[cold]
     fn close_for<M>(&mut self, now: Instant, token: Token, reason: &str, effects: &mut Effects<M>) {
-        let Some(connection) = self.connections.get(token) else { return };
-        self.warn(now, connection.socket, &format!("closing a connection: {reason}"));
+        let Some(connection) = self.connections.get_mut(token) else { return };
+        connection.activity.failure.get_or_insert(Failure::Other);
+        let socket = connection.socket;
+        self.warn(now, socket, &format!("closing a connection: {reason}"));
         self.close_connection(now, token, effects);
     }
 

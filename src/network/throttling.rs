@@ -27,6 +27,27 @@ enum Subject {
     ThrottledFetch(Duration),
 }
 
+/// A delay, which may be zero, and the quota that imposes it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Throttle {
+    /// None for the controller's mutation quota.
+    pub(crate) quota: Option<Kind>,
+    pub(crate) time: Duration,
+}
+
+impl Throttle {
+    pub(crate) fn quota_name(self) -> &'static str {
+        self.quota.map_or("controller_mutation_rate", Kind::name)
+    }
+}
+
+/// A connection's current [`Throttle`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mute {
+    pub(crate) quota: Option<Kind>,
+    pub(crate) until: Instant,
+}
+
 /// The quota state of one request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Metering {
@@ -52,14 +73,15 @@ impl Metering {
         now: Instant,
         quotas: &mut ClientQuotas,
         request: &RequestContext,
-    ) -> Duration {
+    ) -> Throttle {
         if let Some(time) = quotas.time() {
             time.count_request_event();
         }
         if self.subject != Subject::Produce {
-            return Duration::ZERO;
+            return Throttle::default();
         }
-        quotas.record(now, Kind::Produce, client(request), self.request_bytes as f64)
+        let time = quotas.record(now, Kind::Produce, client(request), self.request_bytes as f64);
+        Throttle { quota: Some(Kind::Produce), time }
     }
 
     /// Marks a Fetch as a consumer's. Returns the limit on its records.
@@ -95,17 +117,17 @@ impl Metering {
         quotas: &mut ClientQuotas,
         request: &RequestContext,
         response: &mut [Part],
-    ) -> Duration {
+    ) -> Throttle {
         let response_bytes: usize = response.iter().map(Part::len).sum();
         let seconds = quotas.time().map_or(0.0, |time| {
             time.count_request_event();
             time.attribute(estimate(request.api.key, self.request_bytes, response_bytes))
         });
         // As in Kafka, `acks=0` is exempt from the request quota.
-        let Some(Part::Bytes(head)) = response.first_mut() else { return Duration::ZERO };
+        let Some(Part::Bytes(head)) = response.first_mut() else { return Throttle::default() };
         let mut record = |kind, amount| quotas.record(now, kind, client(request), amount);
         let for_bytes = match self.subject {
-            Subject::Exempt => return Duration::ZERO,
+            Subject::Exempt => return Throttle::default(),
             Subject::Request => Duration::ZERO,
             Subject::Produce => record(Kind::Produce, 0.0),
             Subject::Fetch => {
@@ -123,7 +145,12 @@ impl Metering {
         {
             *head = raised;
         }
-        throttle
+        let quota = match self.subject {
+            _ if throttle > for_bytes => Kind::Request,
+            Subject::Produce => Kind::Produce,
+            _ => Kind::Fetch,
+        };
+        Throttle { quota: Some(quota), time: throttle }
     }
 }
 

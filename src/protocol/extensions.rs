@@ -37,6 +37,8 @@ pub const DAMAGE_TAG: u32 = 10_408;
 pub const CLOCK_SKEWS_TAG: u32 = 10_410;
 /// In DescribeQuorum, a client asks for the brokers that the controller finds unhealthy.
 pub const DEMOTIONS_TAG: u32 = 10_411;
+/// In DescribeLogDirs, a client asks for the recent activity of the broker's clients instead.
+pub const CLIENTS_TAG: u32 = 10_412;
 /// In DescribeCluster, a client asks for a page of the node's flight recorder instead.
 pub const RECORDING_TAG: u32 = 10_413;
 
@@ -63,6 +65,7 @@ mod tests {
         (DAMAGE_TAG, 10_408),
         (CLOCK_SKEWS_TAG, 10_410),
         (DEMOTIONS_TAG, 10_411),
+        (CLIENTS_TAG, 10_412),
         (RECORDING_TAG, 10_413),
     ];
 

@@ -3,6 +3,7 @@
 //! The shards share one meter for each quota and entity, so it does not matter where connections
 //! are. While a client is within its quota, a shard adds up small requests before it counts them.
 
+pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +35,17 @@ pub enum Kind {
     Fetch,
     /// Seconds of core time.
     Request,
+}
+
+impl Kind {
+    /// Its key in AlterClientQuotas.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Produce => "producer_byte_rate",
+            Self::Fetch => "consumer_byte_rate",
+            Self::Request => "request_percentage",
+        }
+    }
 }
 
 type Key = (Kind, Entity);
@@ -70,8 +82,7 @@ impl ClientQuotas {
     pub fn new(window: Window, node: NodeUsage) -> Self {
         Self {
             window,
-            rules: ["producer_byte_rate", "consumer_byte_rate", "request_percentage"]
-                .map(Rules::new),
+            rules: [Kind::Produce, Kind::Fetch, Kind::Request].map(Kind::name).map(Rules::new),
             time: CoreTime::new(Arc::clone(&node.time)),
             node,
             uncounted: SortedMap::new(),
@@ -136,11 +147,14 @@ impl ClientQuotas {
         let (window, amount) = (self.window, amount + self.uncounted.remove(&key).unwrap_or(0.0));
         let delay = self.node.with_meter(now, key.clone(), |meter| {
             meter.record(now, window, rate, amount);
-            if kind != Kind::Request {
-                return meter.delay(now);
-            }
-            meter.cap_excess(window);
-            meter.delay(now).min(window.sample)
+            let delay = if kind == Kind::Request {
+                meter.cap_excess(window);
+                meter.delay(now).min(window.sample)
+            } else {
+                meter.delay(now)
+            };
+            meter.recent.add(now, amount, delay);
+            delay
         });
         if delay.is_zero() {
             self.uncounted.insert(key, 0.0);

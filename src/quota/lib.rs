@@ -9,12 +9,14 @@ mod client;
 mod core_time;
 mod limits;
 mod meter;
+mod recent;
 mod rules;
 #[cfg(test)]
 mod testing;
 
 pub use addresses::{AddressQuotas, Rejection};
 pub use brokers::{BrokerConnections, ConnectionChange, Standing};
+pub use client::survey::{Survey, Usage};
 pub use client::{ClientQuotas, Kind, NodeUsage};
 pub use core_time::CoreTime;
 pub use limits::{AddressLimit, ConnectionConfig, ConnectionLimits, Limit};

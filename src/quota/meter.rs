@@ -3,6 +3,8 @@
 use base::{Burst, Duration, Instant, RateMeter, SortedMap};
 use config::SimpleSettings;
 
+use crate::recent::Recent;
+
 /// The default number of meters in one table.
 const METERS_MAX: usize = 1 << 15;
 
@@ -32,30 +34,35 @@ impl Default for Window {
 
 /// A [`Burst::Window`] that starts with its first usage.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Meter(Option<RateMeter>);
+pub struct Meter {
+    rate: Option<RateMeter>,
+    /// Only client quotas keep it.
+    pub(crate) recent: Recent,
+}
 
 impl Meter {
     /// Adds usage. `rate` applies from now on.
     pub fn record(&mut self, now: Instant, window: Window, rate: f64, amount: f64) {
         let burst = Burst::Window { sample: window.sample, ahead: window.burst };
-        let meter = self.0.get_or_insert(RateMeter::new(burst));
+        let meter = self.rate.get_or_insert(RateMeter::new(burst));
         meter.set_rate(now, Some(rate));
         meter.record(now, amount);
     }
 
     /// Adds usage at the rate of the last [`Self::record`].
     pub(crate) fn add(&mut self, now: Instant, amount: f64) {
-        self.0.iter_mut().for_each(|meter| meter.record(now, amount));
+        self.rate.iter_mut().for_each(|meter| meter.record(now, amount));
+        self.recent.add(now, amount, Duration::ZERO);
     }
 
     /// The time that the rate needs to cover the excess usage.
     pub fn delay(&self, now: Instant) -> Duration {
-        self.0.map_or(Duration::ZERO, |meter| meter.delay(now))
+        self.rate.map_or(Duration::ZERO, |meter| meter.delay(now))
     }
 
     /// Forgets excess usage beyond one window. Where delays are capped, it would grow forever.
     pub fn cap_excess(&mut self, window: Window) {
-        self.0.iter_mut().for_each(|meter| meter.cap_delay(window.burst + window.sample));
+        self.rate.iter_mut().for_each(|meter| meter.cap_delay(window.burst + window.sample));
     }
 }
 
@@ -70,9 +77,13 @@ impl<K, const MAX: usize> Default for Meters<K, MAX> {
 }
 
 impl<K: Ord, const MAX: usize> Meters<K, MAX> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &Meter)> {
+        self.0.iter()
+    }
+
     pub(crate) fn get(&mut self, now: Instant, key: K) -> &mut Meter {
         if self.0.len() >= MAX && !self.0.contains_key(&key) {
-            let seconds = |meter: &Meter| meter.0.map_or(f64::MIN, |it| it.backlog_seconds(now));
+            let seconds = |meter: &Meter| meter.rate.map_or(f64::MIN, |it| it.backlog_seconds(now));
             let mut all: Vec<f64> = self.0.values().map(seconds).collect();
             let median = *all.select_nth_unstable_by(MAX / 2, f64::total_cmp).1;
             self.0.retain(|_, meter| seconds(meter) > median);

@@ -95,6 +95,7 @@ fn handler(
     let views = Throttle::new(ThrottleLimits::default());
     let [pages, lookups, searches] = [CONSOLE_LIMITS; 3].map(Throttle::new);
     let queried = brokers.clone();
+    let clients = Throttle::new(CONSOLE_LIMITS);
     let collector = Collector::new(move || queried.targets());
     Box::new(move |request| {
         let response = match Route::of(request, &settings) {
@@ -112,6 +113,9 @@ fn handler(
                 }),
                 None => Some(ClusterView::pending()),
             },
+            Route::Clients(view) => clients.run(|| {
+                view.respond(&observer.sample(), |ids, window| brokers.clients(ids, window))
+            }),
             Route::Health => {
                 let snapshot = collector.snapshot_within(HEALTH_SNAPSHOT_TIMEOUT);
                 pages.run(|| console::cluster_health(snapshot.as_deref(), &observer.sample()))

@@ -11,7 +11,7 @@ use metadata::SharedMap;
 use protocol::Str;
 
 use crate::summable::summable;
-use crate::{ServerReport, TieringReport};
+use crate::{QuotaReport, ServerReport, TieringReport};
 
 /// The state of one data shard. Its lists are bounded, and what they omit is counted.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +26,10 @@ pub struct DataReport {
     pub load: ShardLoad,
     /// Its connections and requests.
     pub server: ServerReport,
+    /// On the primary shard, the node's clients that use the most of their quotas.
+    pub quotas: Vec<QuotaReport>,
+    /// Those beyond the limit of that list.
+    pub quotas_omitted: u64,
     /// The connections on which followers fetch from it.
     pub followers: Vec<FollowerConnection>,
     /// Traffic by topic. Several shards can report the same topic.

@@ -12,6 +12,7 @@ mod data;
 mod latency;
 mod node;
 mod quorum;
+mod quotas;
 mod requests;
 mod schedule;
 mod summable;
@@ -31,6 +32,7 @@ pub use data::{
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};
 pub use quorum::{ControllerReport, QuorumReport, RaftReport, ReplicaProgress};
+pub use quotas::QuotaReport;
 pub use requests::{
     ApiReport, AppendTimes, ListenerReport, MemoryReport, ServerReport, SlowRequest, Stage,
     StageTimes,

@@ -98,6 +98,8 @@ pub struct ServerReport {
     pub memory: MemoryReport,
     /// Requests that are admitted and not yet answered.
     pub requests_in_flight: u64,
+    /// The connections that the produce, the fetch and the request quota delay.
+    pub throttled_connections: [u64; 3],
 }
 
 /// One listener on one shard.

@@ -4,8 +4,8 @@
 //! [`Survey`] collects the input of the health model. A function that takes a connection queries
 //! one broker. [`Collector`] queries all of them in the background.
 //!
-//! Depends on: `client`, `cluster_state`, `protocol`, `records`. Deliberately absent: any request
-//! that changes the cluster.
+//! Depends on: `client`, `client_stats`, `cluster_state`, `protocol`, `records`. Deliberately
+//! absent: any request that changes the cluster.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -13,6 +13,7 @@
 )]
 
 mod browse;
+mod clients;
 mod collector;
 mod configs;
 mod groups;
@@ -28,6 +29,7 @@ mod traffic;
 mod transactions;
 
 pub use browse::browse;
+pub use clients::clients;
 pub use collector::Collector;
 pub use configs::topic_configs;
 pub use groups::{describe_group, describe_groups, list_groups};

@@ -1,5 +1,6 @@
 //! `corelane cluster`.
 
+mod clients;
 mod config;
 mod decommission;
 mod elect;
@@ -41,6 +42,10 @@ pub(crate) enum Action {
     Status,
     /// Shows or changes the configs of all brokers, one broker or a group.
     Config(config::Config),
+    /// Shows what each client has recently asked of the brokers, the busiest first.
+    #[command(after_help = "Client ids that differ only by numbers are summed, with * for each \
+        number. Exit status: 3 if some brokers did not answer, 1 if none did.")]
+    Clients(clients::Clients),
     /// Returns leadership to the preferred replicas, or elects leaders for offline partitions.
     Elect(elect::Elect),
     /// Has brokers check their replicas, and repair any damage from the other replicas.
@@ -70,6 +75,7 @@ impl Action {
         match self {
             Self::Status => status::run(session),
             Self::Config(action) => action.run(session),
+            Self::Clients(action) => action.run(session),
             Self::Elect(action) => action.run(session),
             Self::Repair(action) => action.run(session),
             Self::Reassign(action) => action.run(session),

@@ -194,6 +194,7 @@ pub(crate) fn time(ms: u64) -> Option<String> {
 
 fn heading(key: &str) -> String {
     let key = key.trim_end_matches("_bytes_per_second");
+    let key = key.replace("_per_second", "/s").replace("_per_batch", "/batch");
     key.trim_end_matches("_bytes").trim_end_matches("_ms").to_ascii_uppercase().replace('_', "-")
 }
 

@@ -103,6 +103,7 @@ fn fetch(
     until: Instant,
 ) -> Result<(), Failure> {
     let quota_bytes_max = exchange.consumer_bytes_max().max(1);
+    exchange.count_rack(None);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
     let (epoch, acknowledged) = (request.share_session_epoch, acknowledgements_of!(request));
     check_fetch(request, !acknowledged.is_empty())?;

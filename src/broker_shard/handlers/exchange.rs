@@ -21,7 +21,7 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
-use network::{ErrorCodes, RequestContext, Sender};
+use network::{Counter, Counts, ErrorCodes, RequestContext, Sender};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{ErrorCode, Message, RequestFrame, Writer};
 use shard_messages::typed::TypedRequest;
@@ -491,6 +491,21 @@ impl Exchange<'_> {
             SortedSet::from_iter(topics)
                 .into_iter()
                 .for_each(|id| self.count_traffic("", id, counters));
+        }
+    }
+
+    /// The counts of the request's client, unless it is a broker.
+    #[inline(always)]
+    pub fn client_counts(&mut self) -> Option<&mut Counts> {
+        self.requests.server_mut().client_counts(self.id)
+    }
+
+    /// Counts the response to a consumer in this rack, if it leaves or may leave the broker's.
+    pub fn count_rack(&mut self, rack: Option<&str>) {
+        let own = self.cx.setup.config.simple.broker_rack.as_deref().filter(|it| !it.is_empty());
+        if own.is_some() && own != rack {
+            let counter = rack.map_or(Counter::UnknownRackBytes, |_| Counter::CrossRackBytes);
+            self.requests.server_mut().count_response_as(self.id, counter);
         }
     }
 

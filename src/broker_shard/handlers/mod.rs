@@ -72,6 +72,7 @@ impl Handlers {
             },
         });
         requests.server_mut().set_sasl(setup.sasl.clone());
+        requests.server_mut().count_clients_in(setup.budgets.clients.clone(), setup.data_shards);
         requests.server_mut().set_inter_broker_listener(&setup.config.inter_broker_listener.0);
         requests.server_mut().set_log_limits(&setup.budgets.log_limits);
         if setup.report_interval.is_some() {
@@ -192,6 +193,10 @@ impl Handlers {
 
     pub(crate) fn share_session_counts(&self) -> (u64, u64) {
         self.caches.share_sessions.counts()
+    }
+
+    pub(crate) fn quotas(&self) -> &ClientQuotas {
+        self.requests.server().quotas()
     }
 
     pub(crate) fn measures_time(&self) -> bool {

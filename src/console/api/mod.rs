@@ -1,5 +1,6 @@
 //! The JSON API. `web/api.js` has the type of each resource.
 
+pub(crate) mod clients;
 mod cluster;
 pub(crate) mod cluster_view;
 mod coordinators;

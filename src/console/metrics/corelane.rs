@@ -302,6 +302,7 @@ fn omitted(out: &mut Exposition, sample: &Sample, shares: super::share::Omitted)
         ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
         ("share_partition", shares.stored),
         ("led_share_partition", shares.led),
+        ("client_quota", sum(sample, |it| it.quotas_omitted)),
     ];
     let each = each.map(|(kind, count)| (labels([("kind", &kind)]), count as f64));
     out.family("corelane_metrics_omitted", "Objects beyond the limits on series.", each);

@@ -7,6 +7,7 @@ mod groups;
 mod kafka;
 mod moves;
 mod outlook;
+mod quotas;
 mod share;
 mod tiering;
 
@@ -41,6 +42,7 @@ fn retain_whole<T>(groups: &mut Vec<T>, limit: usize, series: impl Fn(&T) -> usi
 pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> String {
     let mut out = Exposition::default();
     kafka::write(&mut out, sample, history, process);
+    quotas::write(&mut out, sample);
     corelane::write(&mut out, sample, history, process);
     outlook::write(&mut out, sample, process);
     out.finish()

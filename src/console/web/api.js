@@ -454,6 +454,34 @@
  */
 
 /**
+ * @typedef {"requests" | "in_bytes" | "out_bytes" | "batches" | "records" | "new_connections"
+ *   | "new_producer_ids" | "errors" | "cross_rack_bytes" | "unknown_rack_bytes"} ClientCounter
+ */
+
+/**
+ * A name is null unless `by` selects it, and in the sum of the clients that a broker has evicted.
+ * @typedef {object} ClientFacts
+ * @property {string | null} principal
+ * @property {string | null} client_id With `*` for each number, if there are several ids.
+ * @property {string | null} host
+ * @property {string | null} example_id The id of one of the busiest connections.
+ * @property {string[]} software
+ * @property {number[]} brokers
+ * @property {Record<string, number>} apis
+ * @property {Record<string, number>} error_codes
+ * @property {number | null} records_per_batch
+ * @property {number} throttled_ms
+ */
+
+/** @typedef {ClientFacts & Record<ClientCounter | `${ClientCounter}_per_second`, number>} Client */
+
+/**
+ * @typedef {List<Client> & {
+ *   window_ms: number, brokers: {id: number, error: string | null}[],
+ * }} Clients
+ */
+
+/**
  * A response with status 404.
  * @typedef {object} Missing
  * @property {Snapshot} snapshot
@@ -479,6 +507,7 @@
  *   groups: List<Group>,
  *   "share-partitions": List<SharePartition>,
  *   transactions: List<Transaction>,
+ *   clients: Clients,
  *   "cluster/health": Health,
  *   "cluster/brokers": Brokers,
  *   "cluster/topics": ClusterList<ClusterTopic>,

@@ -8,7 +8,7 @@ import { fragment, withParams } from "./route.js";
 
 /**
  * @template T
- * @typedef {[title: string, cell: (item: T) => Child, className?: string]} Column
+ * @typedef {[title: Child, cell: (item: T) => Child, className?: string]} Column
  */
 
 /** The length of a full page of the API. */

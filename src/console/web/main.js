@@ -2,6 +2,7 @@
 
 import { get, StatusError } from "./api.js";
 import { brokersPage } from "./brokers.js";
+import { clientsPage } from "./clients.js";
 import { element, notice } from "./dom.js";
 import { roughDuration, sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
@@ -24,6 +25,7 @@ const LISTS = new Map([
   ["groups", groupsPage],
   ["transactions", transactionsPage],
   ["moves", movesPage],
+  ["clients", clientsPage],
   ["requests", requestsPage],
 ]);
 

@@ -37,9 +37,7 @@ impl<S: Default> Server<S> {
 
     /// Counts the errors of a response that is about to go to [`Server::respond`].
     pub fn count_errors<R: ErrorCodes>(&mut self, request: Token, response: &R::Response) {
-        if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled()) {
-            R::visit_error_codes(response, &mut |code| self.metrics.count_error(entry.trace, code));
-        }
+        R::visit_error_codes(response, &mut |code| self.count_error(request, code));
     }
 
     /// The same for a response with this many error codes, all of them NONE.
@@ -54,23 +52,41 @@ impl<S: Default> Server<S> {
 
     /// The same for these error codes of a response.
     pub fn count_error_codes(&mut self, request: Token, codes: &[ErrorCode]) {
-        if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled()) {
-            for code in codes {
-                self.metrics.count_error(entry.trace, *code);
-            }
-        }
+        codes.iter().for_each(|code| self.count_error(request, *code));
     }
 
     /// The same by decoding. Only the controller's responses and rejections arrive encoded.
     pub(super) fn count_encoded_errors(&mut self, request: Token, response: &[Part]) {
-        if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled())
+        if let Some(entry) = self.requests.get(request)
             && let [Part::Bytes(frame)] = response
             && let Ok(response) =
                 PeerResponse::of_frame(entry.context.api.key, entry.context.version, frame)
         {
-            let count = &mut |code| self.metrics.count_error(entry.trace, code);
-            error_codes::visit_encoded(&response, count);
+            error_codes::visit_encoded(&response, &mut |code| self.count_error(request, code));
         }
+    }
+
+    #[inline]
+    fn count_error(&mut self, request: Token, code: ErrorCode) {
+        if code.is_error() {
+            self.count_failure(request, code);
+        }
+    }
+
+    #[inline(never)]
+    fn count_failure(&mut self, request: Token, code: ErrorCode) {
+        if let Some(entry) = self.requests.get(request) {
+            self.metrics.count_error(entry.trace, code);
+            self.count_client_error(request, code);
+        }
+    }
+
+    /// The connections that each quota delays. Every muted connection has a timer.
+    fn count_muted(&self) -> [u64; 3] {
+        let mut counts = [0; 3];
+        let timed = self.connection_timers.keys().filter_map(|it| self.connections.get(*it));
+        timed.filter_map(|it| it.muted?.quota).for_each(|kind| counts[kind as usize] += 1);
+        counts
     }
 
     /// Its connections, requests and memory. `image` names the topics of slow requests.
@@ -91,6 +107,7 @@ impl<S: Default> Server<S> {
                 waiting_connections: self.budget.waiters() as u64,
             },
             requests_in_flight: self.requests.len() as u64,
+            throttled_connections: self.count_muted(),
         }
     }
 }

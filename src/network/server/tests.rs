@@ -1,5 +1,6 @@
 mod borrowing;
 mod brokers;
+mod clients;
 mod moving;
 mod reporting;
 mod timing;

@@ -109,3 +109,31 @@ fn small_requests_within_a_quota_are_counted_together_and_none_is_lost() {
     assert_eq!(micros(&mut other, 0, 1e7), 100, "only the first was counted");
     assert_eq!(micros(&mut busy, 10, 0.0), 1_000);
 }
+
+#[test]
+fn a_survey_finds_the_throttled_among_many_and_forgets_the_idle() {
+    let rules = [("", "*", 1e6), ("", "greedy", 1.0), ("", "steady", 1e6)];
+    let mut quotas = ClientQuotas::new(Window::default(), NodeUsage::default());
+    quotas.update(&table("producer_byte_rate", &rules));
+    let mut record = |ms, id: &str, bytes| {
+        quotas.record(at(ms), Kind::Produce, (&"ann".into(), &id.into()), bytes);
+    };
+    // The shard holds most of these back.
+    (0..=40_000).step_by(5).for_each(|ms| record(ms, "steady", 5.0));
+    (0..5_000).for_each(|number| record(40_000, &format!("id-{number}"), 500.0));
+    record(40_000, "greedy", 110.0);
+    let survey = |quotas: &ClientQuotas, ms| {
+        let mut survey = survey::Survey::default();
+        let turns = (1..).find(|_| quotas.survey(at(ms), &mut survey));
+        assert!(turns > Some(2));
+        let first = survey.listed[0].iter().take(2).map(|it| {
+            let id = it.entity.client_id.as_ref().unwrap();
+            format!("{id} {:.0}/{} {}s, ", it.rate, it.limit, it.throttle_time.as_secs())
+        });
+        format!("{}{}+{}", String::from_iter(first), survey.listed[0].len(), survey.omitted)
+    };
+    assert_eq!(survey(&quotas, 40_000), "greedy 11/1 100s, steady 1000/1000000 0s, 100+4902");
+    assert_eq!(survey(&quotas, 100_000), "greedy 0/1 40s, 1+0");
+    quotas.update(&table("producer_byte_rate", &rules[2..]));
+    assert_eq!(survey(&quotas, 100_000), "0+0");
+}

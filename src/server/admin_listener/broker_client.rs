@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base::{Map, NodeId};
 use client::{Client, ClientSettings, join_address};
+use client_stats::{Page, Window};
 use cluster_query::{Endpoint, MIN_ISR, Searches, Target};
 use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use config::BrokerConfig;
@@ -74,6 +75,20 @@ impl BrokerClient {
     fn image(&self) -> Arc<Image> {
         let node = NodeReport::new(self.monitor.shards().into_iter().filter_map(|it| it.report));
         node.quorum.and_then(|quorum| quorum.image.clone()).unwrap_or_default()
+    }
+
+    /// The clients of each of these brokers, which it queries at the same time.
+    pub(crate) fn clients(&self, ids: &[NodeId], window: Window) -> Vec<Result<Vec<Page>, String>> {
+        let read = &|id| -> Result<_, String> {
+            Ok(cluster_query::clients(&mut self.connect(id)?, window, REQUEST_TIMEOUT)?)
+        };
+        std::thread::scope(|scope| {
+            let spawn = |id| std::thread::Builder::new().spawn_scoped(scope, move || read(id));
+            let threads = Vec::from_iter(ids.iter().copied().map(spawn));
+            Vec::from_iter(threads.into_iter().map(|thread| {
+                thread.map_err(|error| error.to_string())?.join().expect("a panic aborts")
+            }))
+        })
     }
 
     fn endpoint(&self, broker: &Broker) -> Result<Endpoint, String> {

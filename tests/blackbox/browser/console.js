@@ -114,6 +114,12 @@ try {
   await page.getByRole("columnheader", { name: /^Errors, last \d+ s$/ }).waitFor();
   const metadataFetch = page.locator("tr", { hasText: "Fetch (metadata log)" }).locator("td");
   assert.equal((await metadataFetch.allTextContents())[2] ?? "0", "0");
+  await click("Clients");
+  await click("Records per batch");
+  await page.locator("th [aria-current]", { hasText: "Records per batch" }).waitFor();
+  await showsHostileId("User:ANONYMOUS", "127.0.0.1", "Produce 100%");
+  await click("Host");
+  await page.getByText("User:ANONYMOUS").first().waitFor({ state: "detached" });
   await page.getByRole("link", { name: "Overview" }).click();
   for (const hasText of [`Node ${facts.leaderId} traffic`, "Cluster traffic"]) {
     await page
@@ -135,6 +141,8 @@ try {
   await row(`node ${facts.victim} out of sync`);
   await health("Under-replicated");
   await notice(`Node ${facts.victim} did not answer`);
+  await click("Clients");
+  await notice(`Node ${facts.victim} is missing`);
   await page.goto(`${facts.leader}#groups/%zz`);
   await page.getByText("No coordinator reports this group.").waitFor();
   await page.goto(`${facts.leader}#topics/__consumer_offsets?tab=records`);

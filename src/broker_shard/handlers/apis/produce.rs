@@ -9,7 +9,7 @@ use base::{PartitionIndex, Set, ShardId, TopicId};
 use broker_codecs::{Produce, TOPIC_ID_FIRST_VERSION};
 use broker_replicas::rejections::BatchSequence;
 use bytes::Bytes;
-use network::{RequestError, descriptor};
+use network::{Counter, RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
 use shard_messages::{AppendPartition, AppendRequest, Appended, Transaction};
@@ -45,6 +45,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     exchange.limit_pipelining();
     let mut pending = exchange.caches.spare_produces.take();
     pending.request.decode(frame)?;
+    count_batches(exchange, &pending.request);
     exchange.set_timeout(pending.request.timeout_ms, pending.request.acks == ALL_IN_SYNC);
     pending.route(exchange, frame);
     for (owner, partitions) in pending.appends.take_parts() {
@@ -155,7 +156,10 @@ impl PendingProduce {
             return match appends.outcomes().all(|it| is_written(it.error)) {
                 true => exchange.complete_without_response(),
                 // Only a closed connection makes this client refresh its metadata.
-                false => exchange.close(None),
+                false => {
+                    appends.outcomes().for_each(|it| exchange.count_error_codes(&[it.error]));
+                    exchange.close(None);
+                }
             };
         }
         let is_sent = exchange.try_respond(request.partitions.len(), |header, encoder, parts| {
@@ -166,6 +170,15 @@ impl PendingProduce {
             leader_hints::add_to_produce(exchange, &mut response);
             exchange.respond::<ProduceRequest>(&response);
         }
+    }
+}
+
+fn count_batches(exchange: &mut Exchange<'_>, request: &Produce) {
+    let Some(counts) = exchange.client_counts() else { return };
+    for header in request.partitions.iter().filter_map(|(_, it)| it.as_ref()?.first_chunk()) {
+        counts[Counter::Batches] += 1;
+        counts[Counter::Records] +=
+            u64::try_from(BatchHeader::read(header).record_count).unwrap_or(0);
     }
 }
 

@@ -137,3 +137,16 @@ fn the_client_id_of_a_node_prevents_no_eviction_on_another_listener() {
     }
     assert_eq!(harness.server.evict(harness.now, 2, None, Duration::ZERO, &mut harness.effects), 1);
 }
+
+#[test]
+fn only_a_proof_keeps_a_connection_out_of_the_clients() {
+    let guess = BrokerIdentity { incarnation: Uuid([8; 16]), ..BROKER };
+    for (claim, clients) in [(Some(BROKER), 0), (Some(guess), 1), (None, 1)] {
+        let (mut harness, table) = (harness(), client_stats::ClientTable::default());
+        harness.server.count_clients_in(table.clone(), 1);
+        register(&mut harness);
+        let socket = open(&mut harness, INTERNAL, Standing::Client, &[handshake(claim)]);
+        harness.disconnect(socket);
+        assert_eq!(super::clients::listed(&mut harness, &table).len(), clients);
+    }
+}

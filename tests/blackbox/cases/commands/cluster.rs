@@ -87,3 +87,15 @@ pub(super) fn reassign_and_elect(it: &Fixture) {
     it.ok("cluster reassign cancel --yes");
     it.client.await_partitions("moved", |partition| partition.replicas == [2, 3]);
 }
+
+/// These nodes have no admin listener.
+pub(super) fn clients(it: &Fixture) {
+    if it.is_kafka {
+        it.await_rows("cluster clients", "missing", "{missing_broker}", &["1", "2", "3"]);
+        return;
+    }
+    let line = "cluster clients --by host --window all";
+    it.await_rows(line, "clients", "{host} {brokers}", &["127.0.0.1 1,2,3"]);
+    assert_eq!(it.rows(&format!("{line} --broker 2"), "clients", "{brokers}"), ["2"]);
+    it.fails("cluster clients --broker 9", "not registered");
+}

@@ -84,6 +84,7 @@ fn run_scenarios(fixture: &Fixture) {
     transactions::blocked_group(fixture);
     transactions::hanging(fixture);
     cluster::status_and_configs(fixture);
+    cluster::clients(fixture);
     cluster::reassign_and_elect(fixture);
     moves::a_plan_is_validated_as_a_whole(fixture);
     moves::a_plan_outlives_its_terminal_and_keeps_its_throttle(fixture);

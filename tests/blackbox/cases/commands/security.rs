@@ -91,6 +91,7 @@ pub(super) fn permissions(it: &Fixture) {
         "txn abort billing --yes",
         "cluster status",
         "cluster quorum",
+        "cluster clients",
         "cluster config",
         "cluster reassign list",
         "cluster reassign status",

@@ -82,6 +82,11 @@ fn a_controller_diagnoses_a_group_across_corelane_and_kafka_brokers() {
     assert_eq!(json!([finding["transaction"], finding["records"]]), json!([HOSTILE, 600]));
     let records = await_view(port, "records?id=payments", Value::is_object);
     assert_eq!(records["items"][0]["value"]["text"], HOSTILE);
+    await_that("only Kafka's clients are missing", || {
+        let clients = super::json(port, "/api/v1/clients").unwrap_or_default();
+        let reason = clients["brokers"][1]["error"].as_str().unwrap_or_default();
+        clients["items"][0]["brokers"] == json!([1]) && reason.contains("does not count clients")
+    });
     // The brokers can know a topic before this node's last report does.
     await_view(port, "configs?id=__consumer_offsets", Value::is_object);
     for (resource, status) in [

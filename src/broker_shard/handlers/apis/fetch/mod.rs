@@ -72,6 +72,9 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     let source = source_of(exchange, request, frame.version);
     let is_exempt = is_replica || matches!(source, FetchSource::Repair);
     let quota_bytes_max = if is_exempt { u32::MAX } else { exchange.consumer_bytes_max() };
+    if !is_exempt {
+        exchange.count_rack(request.rack_id.as_deref());
+    }
     if follower.is_some() && !is_replica {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         return response::send(exchange, results, false);

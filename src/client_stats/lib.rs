@@ -1,0 +1,27 @@
+//! What each client has recently asked of a broker, in bounded memory (decision 0094).
+//!
+//! A shard counts in its [`ShardClients`], and adds the counts to the node's [`ClientTable`] once a
+//! second. A reader fetches that table in [`Page`]s, and sums all brokers in a [`Summary`].
+//!
+//! Depends on: `base`, `protocol`. Deliberately absent: connections, which are in `network`,
+//! requests to brokers, which are in `cluster_query`, and presentation.
+
+mod counts;
+mod interval;
+mod name;
+mod page;
+mod shard;
+mod summary;
+mod table;
+#[cfg(test)]
+mod tests;
+mod windows;
+
+pub use counts::{Counter, Counts};
+pub use interval::{BusyClient, ClientInterval, ThrottledClient};
+pub use name::{ClientName, pattern, software};
+pub use page::{Page, PageRequest, Row};
+pub use shard::{Handle, INTERVAL, ShardClients};
+pub use summary::{ClientGroup, Dimension, Order, Selection, Summary};
+pub use table::ClientTable;
+pub use windows::Window;
