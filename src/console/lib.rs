@@ -6,8 +6,8 @@
 //! reported (decision 0053).
 //!
 //! Depends on: `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`, `metadata`,
-//! `protocol`, `record_search`, `telemetry`. Deliberately absent: sockets, threads and clocks,
-//! which are in `httpd`, `cluster_query` and `corelane`, and any way to change the node.
+//! `protocol`, `record_search`, `spikes`, `telemetry`. Deliberately absent: sockets, threads and
+//! clocks, which are in `httpd`, `cluster_query` and `corelane`, and any way to change the node.
 
 mod access;
 mod api;
@@ -28,6 +28,7 @@ pub use api::clients::ClientsView;
 pub use api::cluster_view::ClusterView;
 pub use api::health::cluster_health;
 pub use api::lookup::{Brokers, Lookup};
+pub use api::spikes::cluster_spikes;
 pub use health::Probe;
 pub use history::{History, TopicRates};
 pub use process::{Disk, Process, TlsStores};

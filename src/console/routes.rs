@@ -35,6 +35,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("/search.js", SCRIPT, include_str!("web/search.js")),
     ("/search_form.js", SCRIPT, include_str!("web/search_form.js")),
     ("/snapshot.js", SCRIPT, include_str!("web/snapshot.js")),
+    ("/spikes.js", SCRIPT, include_str!("web/spikes.js")),
     ("/tiers.js", SCRIPT, include_str!("web/tiers.js")),
     ("/topics.js", SCRIPT, include_str!("web/topics.js")),
     ("/traffic.js", SCRIPT, include_str!("web/traffic.js")),
@@ -58,6 +59,8 @@ pub enum Route {
     Health,
     /// A resource that waits for one broker.
     Lookup(Lookup),
+    /// The latency spikes, which wait for the brokers' recordings.
+    Spikes,
 }
 
 /// The metrics, or a resource of the JSON API.
@@ -104,6 +107,7 @@ impl Route {
     fn of_cluster(resource: &str, params: Params, settings: &Settings) -> Result<Self, String> {
         Ok(match resource {
             "health" => Self::Health,
+            "spikes" => Self::Spikes,
             "configs" => Self::Lookup(Lookup::configs(&params)),
             "records" | "search" => match settings.records_denial() {
                 Some(reason) => Self::Fixed(response::text(StatusCode::FORBIDDEN, reason)),

@@ -94,6 +94,8 @@ fn handler(
 ) -> httpd::Handler {
     let views = Throttle::new(ThrottleLimits::default());
     let [pages, lookups, searches] = [CONSOLE_LIMITS; 3].map(Throttle::new);
+    let (spike_readers, spikes) =
+        (Throttle::new(CONSOLE_LIMITS), cluster_query::RecentSpikes::default());
     let queried = brokers.clone();
     let clients = Throttle::new(CONSOLE_LIMITS);
     let collector = Collector::new(move || queried.targets());
@@ -119,6 +121,9 @@ fn handler(
             Route::Health => {
                 let snapshot = collector.snapshot_within(HEALTH_SNAPSHOT_TIMEOUT);
                 pages.run(|| console::cluster_health(snapshot.as_deref(), &observer.sample()))
+            }
+            Route::Spikes => {
+                spike_readers.run(|| console::cluster_spikes(&spikes.get(|| brokers.targets())))
             }
             Route::Lookup(lookup) => {
                 let queue = if lookup.is_search() { &searches } else { &lookups };

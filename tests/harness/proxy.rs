@@ -4,13 +4,15 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use crate::ports::reserve_ports;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// The start of a connection that is searched for a marker.
+const MARKED_BYTES: usize = 128;
 /// How many reads a distant link holds in each direction.
 const DELAYED_READS_MAX: usize = 256;
 
@@ -41,6 +43,8 @@ struct State {
     /// `None` once the proxy is dropped.
     target: Option<u16>,
     link: Link,
+    /// The link applies to the connections whose first request contains this.
+    marker: String,
     connections: Vec<Weak<Connection>>,
 }
 
@@ -49,6 +53,7 @@ struct Connection {
     client: TcpStream,
     server: TcpStream,
     awaits_response: AtomicBool,
+    first_request: OnceLock<String>,
 }
 
 impl Proxy {
@@ -60,7 +65,12 @@ impl Proxy {
         let port = reserve_ports(1)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = listener.map_err(|error| format!("listening on port {port}: {error}"))?;
-        let state = State { target: Some(target), link: Link::Up, connections: Vec::new() };
+        let state = State {
+            target: Some(target),
+            link: Link::Up,
+            marker: String::new(),
+            connections: Vec::new(),
+        };
         let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);
         thread::spawn(move || accept(&listener, &shared));
@@ -75,6 +85,11 @@ impl Proxy {
     /// Sends new connections to another port, as a changed DNS name would.
     pub fn set_target(&self, target: u16) {
         lock(&self.state).target = Some(target);
+    }
+
+    /// Limits delays to the connections whose first bytes contain this text, such as a client id.
+    pub fn delay_only(&self, marker: &str) {
+        marker.clone_into(&mut lock(&self.state).marker);
     }
 
     /// Applies to all connections. The end of a silence closes them, because they have lost bytes.
@@ -104,7 +119,12 @@ fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
         if state.link == Link::Down {
             continue;
         }
-        let connection = Arc::new(Connection { client, server, awaits_response: false.into() });
+        let connection = Arc::new(Connection {
+            client,
+            server,
+            awaits_response: false.into(),
+            first_request: OnceLock::new(),
+        });
         state.connections.retain(|it| it.strong_count() > 0);
         state.connections.push(Arc::downgrade(&connection));
         for is_request in [true, false] {
@@ -118,6 +138,12 @@ fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
     }
 }
 
+impl State {
+    fn link_of(&self, first_request: &str) -> Link {
+        if first_request.contains(&self.marker) { self.link } else { Link::Up }
+    }
+}
+
 impl Connection {
     fn forward<'a>(
         &'a self,
@@ -125,13 +151,14 @@ impl Connection {
         state: &Mutex<State>,
         scope: &'a Scope<'a, '_>,
     ) -> io::Result<()> {
-        let Self { client, server, awaits_response } = self;
+        let Self { client, server, awaits_response, first_request } = self;
         let (mut from, mut to) = if is_request { (client, server) } else { (server, client) };
         to.set_nodelay(true)?;
         let (mut buffer, mut delayed) = (vec![0; BUFFER_BYTES], None);
         while let length @ 1.. = from.read(&mut buffer)? {
             let starts_response = awaits_response.swap(is_request, Ordering::SeqCst) && !is_request;
-            let link = lock(state).link;
+            let first = || String::from_utf8_lossy(&buffer[..length.min(MARKED_BYTES)]).into();
+            let link = lock(state).link_of(first_request.get_or_init(first));
             match link {
                 Link::Silent | Link::Down => continue,
                 Link::Late(delay) if starts_response => thread::sleep(delay),

@@ -4,6 +4,7 @@ mod clients;
 mod config;
 mod decommission;
 mod elect;
+mod explain;
 mod maintenance;
 mod offline;
 mod quorum;
@@ -27,6 +28,8 @@ const INTERRUPTIONS: &str = "Ctrl-C reverts the running moves and removes the th
 pub(crate) enum Command {
     #[command(flatten)]
     WithSession(Action),
+    /// Names the cause of each latency spike, from the nodes' recordings of the last day.
+    Explain(explain::Explain),
     /// Waits until a node can stop without an outage, and reserves its turn. Does not stop it.
     #[command(after_help = "Exit status: 0 if the node may stop, 3 if it still may not after \
         --wait, 1 after an error.")]

@@ -102,6 +102,7 @@ impl Command {
             Self::Txn(it) => it.common.run(&|session| it.action.run(session)),
             Self::Cluster(WithActions { action, common }) => match action {
                 cluster::Command::WithSession(it) => common.run(&|session| it.run(session)),
+                cluster::Command::Explain(it) => print(it.run(&|| common.session()), common.json),
                 cluster::Command::SafeStop(it) => {
                     let timeout = Duration::from_secs(common.timeout);
                     print(it.run(&common.connection, timeout, node_of_process), common.json)

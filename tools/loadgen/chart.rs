@@ -13,6 +13,8 @@ const BOTTOM: f64 = 232.0;
 const MARKERS_MAX: usize = 30;
 /// The style sheet has this many colours and dash patterns.
 const STYLES: usize = 8;
+/// The labels of consecutive bands take turns in this many rows.
+const LABEL_ROWS: usize = 3;
 
 /// The horizontal axis. The vertical one is milliseconds on a logarithmic scale.
 #[derive(Clone, Copy)]
@@ -31,8 +33,14 @@ pub(crate) struct Point {
     pub(crate) is_overloaded: bool,
 }
 
+/// A shaded part of the horizontal axis. It is labelled with its position in the list, from 1.
+pub(crate) struct Band {
+    pub(crate) series: usize,
+    pub(crate) range: [f64; 2],
+}
+
 /// A figure with one line per series, or nothing if there are no points.
-pub(crate) fn chart(title: &str, axis: Axis, lines: &[Vec<Point>]) -> String {
+pub(crate) fn chart(title: &str, axis: Axis, lines: &[Vec<Point>], bands: &[Band]) -> String {
     let points = || lines.iter().flatten();
     let decades = |ms: f64| ms.clamp(1e-3, 1e7).log10();
     let Some(low) = points().map(|it| decades(it.range().0).floor()).reduce(f64::min) else {
@@ -59,6 +67,9 @@ pub(crate) fn chart(title: &str, axis: Axis, lines: &[Vec<Point>]) -> String {
             let _ = write!(svg, "<text class='y' x='45' y='{y:.1}'>{ms:.digits$}</text>");
         }
     }
+    for (index, Band { series, range }) in bands.iter().enumerate() {
+        svg += &band(index, *series, range.map(|value| x(value.clamp(0.0, x_max))));
+    }
     for (series, line) in lines.iter().enumerate() {
         let position = |point: &Point, ms| format!("{:.1},{:.1} ", x(point.x), y(ms));
         let _ = write!(svg, "<g class='{}'>", style(series));
@@ -80,6 +91,17 @@ pub(crate) fn chart(title: &str, axis: Axis, lines: &[Vec<Point>]) -> String {
     format!(
         "<figure><figcaption>{title}, ms</figcaption>\
          <svg viewBox='0 0 520 280' role='img' aria-label='{title}'>{svg}</svg></figure>\n"
+    )
+}
+
+fn band(index: usize, series: usize, [left, right]: [f64; 2]) -> String {
+    let (width, height) = ((right - left).max(2.0), BOTTOM - TOP);
+    let (middle, y) = (left + width / 2.0, TOP + 13.0 * (1 + index % LABEL_ROWS) as f64);
+    format!(
+        "<g class='spike {}'><rect x='{left:.1}' y='{TOP}' width='{width:.1}' height='{height}'/>\
+         <text x='{middle:.1}' y='{y}'>{}</text></g>",
+        style(series),
+        index + 1
     )
 }
 

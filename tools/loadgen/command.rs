@@ -17,7 +17,7 @@ use crate::provision::TopicOptions;
 use crate::results::{Run, Sustainable, number};
 use crate::sweep::Sweep;
 use crate::workload::{NAME_PREFIX, Rate, Workload, positive_seconds};
-use crate::{html, omb, report};
+use crate::{causes, html, omb, report};
 
 /// Options of `corelane bench`.
 #[derive(Debug, Args)]
@@ -130,6 +130,7 @@ fn benchmark(options: &Options, omb_files: &omb::Translation) -> Result<(), Stri
         topics.inspect(sweep.session, &names, created, &mut described)?;
         let mut run = sweep.run(described, rates);
         run.target.omb_files = Some(omb_files.source.clone()).filter(|it| !it.is_empty());
+        causes::add(session, &mut run);
         options.output.present(run)
     });
     if options.topics.topic.is_none()
@@ -203,6 +204,9 @@ fn print_table(run: &Run) {
             format!("Rate {}: {}\n", step.target_rate, printable(warning.as_bytes()))
         };
         text.extend(step.notes().into_iter().chain(step.warnings()).map(line));
+        if run.sustainable.is_none_or(|it| it.records_per_second == step.target_rate.0) {
+            text.extend(causes::lines(step).into_iter().map(line));
+        }
     }
     text.extend(topic_warnings(run).map(|line| line + ".\n"));
     text.extend(

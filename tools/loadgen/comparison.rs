@@ -155,14 +155,19 @@ impl<'a> Comparison<'a> {
 
     /// The warm-up, drain, commits, verification and pauses of each run that has any at this rate.
     pub(crate) fn notes(&self, rate: Rate) -> Vec<String> {
+        let notes = self.named_steps(rate).into_iter().map(|(_, name, step)| (name, step.notes()));
+        let notes = notes.filter(|(_, notes)| !notes.is_empty());
+        notes.map(|(name, notes)| format!("{name}: {}", notes.join("; "))).collect()
+    }
+
+    /// The steps at a rate, each with the index of its series and the name of its run.
+    pub(crate) fn named_steps(&self, rate: Rate) -> Vec<(usize, String, &Step)> {
         let mut items = Vec::new();
-        for series in &self.series {
+        for (position, series) in self.series.iter().enumerate() {
             for (index, run) in series.runs.iter().enumerate() {
+                let name = || format!("{}{}", series.name, series.repeat_name(index));
                 let steps = run.steps.iter().filter(|step| step.target_rate == rate);
-                for notes in steps.map(Step::notes).filter(|notes| !notes.is_empty()) {
-                    let repeat = series.repeat_name(index);
-                    items.push(format!("{}{repeat}: {}", series.name, notes.join("; ")));
-                }
+                items.extend(steps.map(|step| (position, name(), step)));
             }
         }
         items

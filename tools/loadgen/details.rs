@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::causes::Causes;
 use crate::clock::ClockOffset;
 use crate::latency::Distribution;
 
@@ -67,6 +68,10 @@ pub struct Details {
     pub backlog: Option<Backlog>,
     /// From a transaction's first EndTxn request to its successful response.
     pub commit: Option<Distribution>,
+    /// The end of the warm-up and of the step, in milliseconds since 1970.
+    pub measured_unix_ms: Option<[i64; 2]>,
+    /// `None` if no broker gave a flight recording.
+    pub causes: Option<Causes>,
 }
 
 /// A time without progress in one partition.
@@ -150,6 +155,8 @@ impl Details {
         combine(&mut self.verification, &other.verification, Verification::plus);
         combine(&mut self.backlog, &other.backlog, Backlog::plus);
         combine(&mut self.commit, &other.commit, Distribution::plus);
+        // All processes read the same recordings.
+        combine(&mut self.causes, &other.causes, |own, _| own);
     }
 
     /// A lower bound on the difference between the clocks of the processes.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::chart::{Axis, Point, chart, percent, style};
+use crate::chart::{Axis, Band, Point, chart, percent, style};
 use crate::comparison::rate_name;
 use crate::comparison::{self, Column, Comparison, END_TO_END, PRODUCE, Row, Series, THROUGHPUT};
 use crate::doubt::Doubt;
@@ -32,7 +32,9 @@ pub(crate) fn render(runs: &[Run]) -> String {
         );
     }
     for &rate in comparison.rates.iter().filter(|rate| comparison.is_result(**rate)) {
-        let (charts, notes) = (details(comparison, rate), notes(comparison, rate));
+        let (bands, spikes) = spikes(comparison, rate);
+        let (charts, notes) =
+            (details(comparison, rate, &bands), spikes + &notes(comparison, rate));
         body += &section(&rate_name(rate), comparison, &charts, &notes);
     }
     let names = Vec::from_iter(comparison.series.iter().map(|it| escape(&it.name)));
@@ -152,22 +154,22 @@ fn sweep(comparison: &Comparison<'_>) -> String {
         };
         let line = |series| comparison.rates.iter().filter_map(|it| point(series, *it)).collect();
         let lines = Vec::from_iter(comparison.series.iter().map(line));
-        chart(&format!("{kind} {}", column.0), Axis::Linear("achieved records/s"), &lines)
+        chart(&format!("{kind} {}", column.0), Axis::Linear("achieved records/s"), &lines, &[])
     };
     let pair =
         |index: usize| draw("Produce", PRODUCE[index]) + &draw("End-to-end", END_TO_END[index]);
     pair(0) + &pair(1)
 }
 
-fn details(comparison: &Comparison<'_>, rate: Rate) -> String {
+fn details(comparison: &Comparison<'_>, rate: Rate, bands: &[Band]) -> String {
     let repeats = || comparison.series.iter().map(|series| series.steps(rate));
     let percentiles = |title, latency: fn(&Step) -> Option<&Distribution>| {
         let lines = repeats().map(|steps| curve(&Vec::from_iter(steps.filter_map(latency))));
-        chart(title, Axis::Nines, &Vec::from_iter(lines))
+        chart(title, Axis::Nines, &Vec::from_iter(lines), &[])
     };
     let over_time = |title, p99: fn(&Interval) -> Option<f64>| {
         let lines = repeats().map(|steps| timeline(&Vec::from_iter(steps), p99));
-        chart(title, Axis::Linear("seconds"), &Vec::from_iter(lines))
+        chart(title, Axis::Linear("seconds"), &Vec::from_iter(lines), bands)
     };
     percentiles("Produce latency", |it| it.produce.as_ref())
         + &percentiles("End-to-end latency", |it| it.end_to_end.as_ref())
@@ -196,6 +198,21 @@ fn timeline(repeats: &[&Step], p99: fn(&Interval) -> Option<f64>) -> Vec<Point> 
     (0..repeats.iter().map(|step| step.timeline.len()).max().unwrap_or(0))
         .filter_map(point)
         .collect()
+}
+
+/// The bands of the charts over time, and the numbered list that explains them.
+fn spikes(comparison: &Comparison<'_>, rate: Rate) -> (Vec<Band>, String) {
+    let (mut bands, mut items, mut gaps) = (Vec::new(), String::new(), String::new());
+    for (series, name, step) in comparison.named_steps(rate) {
+        let Some(causes) = &step.details.causes else { continue };
+        let name = format!("<span class='{}'>{}</span>", style(series), escape(&name));
+        for mark in &causes.spikes {
+            bands.push(Band { series, range: [mark.from_seconds, mark.to_seconds] });
+            items += &format!("<li>{name}, {}\n", escape(&mark.to_string()));
+        }
+        gaps.extend(causes.gaps.iter().map(|gap| format!("<p>{name}: {}</p>", escape(gap))));
+    }
+    (bands, if items.is_empty() { items } else { format!("<ol>{items}</ol>{gaps}") })
 }
 
 fn notes(comparison: &Comparison<'_>, rate: Rate) -> String {

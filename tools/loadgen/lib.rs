@@ -11,6 +11,7 @@
     reason = "a benchmark client reads clocks and files, starts threads and waits"
 )]
 
+mod causes;
 mod chart;
 mod clock;
 pub mod command;
@@ -52,6 +53,7 @@ mod verify;
 mod worker;
 mod workload;
 
+pub use causes::Causes;
 pub use clock::ClockOffset;
 pub use details::{Backlog, Details, Pause, Stall, Verification};
 pub use latency::{Distribution, Latencies};

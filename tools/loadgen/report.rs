@@ -8,11 +8,11 @@ use clap::Args;
 use client::terminal::printable;
 
 use crate::comparison::{Column, Comparison, END_TO_END, PRODUCE, Row, THROUGHPUT, rate_name};
-use crate::html;
 use crate::merge::merge_shares;
 use crate::output::{cannot, save_histograms, save_json, write};
 use crate::results::{Run, Step, number};
 use crate::spread::{Ratio, Significance, Spread};
+use crate::{causes, html};
 
 const CELL_WIDTH: usize = 8;
 
@@ -99,6 +99,10 @@ fn text(comparison: &Comparison<'_>) -> String {
     let mut lines = comparison.findings();
     for &rate in comparison.rates.iter().filter(|rate| comparison.is_result(**rate)) {
         lines.extend(comparison.notes(rate).iter().map(|it| format!("{}, {it}", rate_name(rate))));
+        for (_, name, step) in comparison.named_steps(rate) {
+            let spikes = causes::lines(step).into_iter();
+            lines.extend(spikes.map(|it| format!("{}, {name}: {it}", rate_name(rate))));
+        }
     }
     for series in &comparison.series {
         let warnings = comparison.warnings(series).into_iter();

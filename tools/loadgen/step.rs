@@ -13,6 +13,7 @@ use crate::conductor::{Observed, conduct};
 use crate::details::{Backlog, Details};
 use crate::latency::Distribution;
 use crate::leaders::Survey;
+use crate::payload::unix_time;
 use crate::results::{Interval, Step, Tally};
 use crate::shared::{NEVER, Shared};
 use crate::worker::{Totals, Worker};
@@ -103,11 +104,14 @@ fn details(shared: &Shared<'_>, totals: Totals, observed: Observed) -> Details {
     let (workload, phases) = (shared.workload, &shared.phases);
     let warmup = Some(phases.start.get()).filter(|start| *start < NEVER);
     let produce_while_draining = Distribution::of(totals.produce_while_draining);
+    let unix_ms =
+        |time: Duration| (unix_time() + time).saturating_sub(shared.now()).as_millis() as i64;
     Details {
         is_share: workload.is_share(),
         fan_out: workload.fan_out(),
         warmup_seconds: warmup.map(|start| (start - phases.begin.get()).as_secs_f64()),
         under_replicated: shared.watcher.under_replicated_max(),
+        measured_unix_ms: warmup.map(|start| [start, shared.now()].map(unix_ms)),
         is_steady: observed.is_steady,
         backlog: observed.backlog.map(|backlog| Backlog { produce_while_draining, ..backlog }),
         commit: Distribution::of(totals.commits),

@@ -10,6 +10,7 @@ pub(crate) mod params;
 mod record;
 mod requests;
 mod search;
+pub(crate) mod spikes;
 mod topics;
 
 use base::Duration;

@@ -482,6 +482,20 @@
  */
 
 /**
+ * A period in which one cause has delayed clients.
+ * @typedef {object} Spike
+ * @property {number} start_time_ms
+ * @property {number} length_ms
+ * @property {number | null} delay_ms The longest delay, if a node could measure it.
+ * @property {string} cause
+ * @property {number} node
+ * @property {string | null} client_id
+ * @property {string} explanation
+ */
+
+/** @typedef {{node: number, gap: string, complete_since_time_ms: number | null}} RecordingGap */
+
+/**
  * A response with status 404.
  * @typedef {object} Missing
  * @property {Snapshot} snapshot
@@ -528,6 +542,7 @@
  *   "cluster/configs": {broker: number, items: Config[]},
  *   "cluster/records": RecordPage,
  *   "cluster/search": SearchPage,
+ *   "cluster/spikes": List<Spike> & {gaps: RecordingGap[]},
  *   [topic: `topics/${string}`]: List<Partition>,
  * }} Resources
  */

@@ -11,9 +11,13 @@ import { clock } from "./format.js";
  * @typedef {{label: string, color: string, value: (point: P) => number | null}} Series
  */
 
+/** @typedef {{startMs: number, endMs: number, label: string, title: string}} Band A marked time. */
+
 /** The drawing's coordinates on both axes. It is stretched to its box. */
 const SIZE = 1000;
 const GRID_LINES = 4;
+/** The labels of consecutive bands take turns in this many rows. */
+const LABEL_ROWS = 5;
 const SPAN_MS_MIN = 30_000;
 /** Points further apart are not connected: the node did not report between them. */
 const GAP_MS = 3500;
@@ -28,8 +32,9 @@ const hovered = /** @type {Map<string, number>} */ (new Map());
  * @param {Series<P>[]} series
  * @param {Format} format
  * @param {number} [unitRatio] The ratio between the units of `format`.
+ * @param {Band[]} [bands]
  */
-export function chartCard(title, points, series, format, unitRatio = 1000) {
+export function chartCard(title, points, series, format, unitRatio = 1000, bands = []) {
   const end = points.at(-1)?.time_ms ?? Date.now();
   const start = Math.min(points[0]?.time_ms ?? end, end - SPAN_MS_MIN);
   const max = Math.max(0, ...series.flatMap((it) => points.map((p) => it.value(p) ?? 0)));
@@ -66,7 +71,7 @@ export function chartCard(title, points, series, format, unitRatio = 1000) {
   };
   showValues();
 
-  const canvas = element("div", "canvas", drawing, cursor);
+  const canvas = element("div", "canvas", drawing, ...shade(bands, start, end), cursor);
   canvas.addEventListener("pointermove", (event) => {
     const box = canvas.getBoundingClientRect();
     hovered.set(title[0], (event.clientX - box.left) / box.width);
@@ -79,6 +84,26 @@ export function chartCard(title, points, series, format, unitRatio = 1000) {
   const values = axis("y-axis", (share) => (share < 1 ? format(top * (1 - share)) : "0"));
   const times = axis("x-axis", (share) => clock(start + share * (end - start)));
   return card(title, legend, 6, element("div", "plot", values, canvas, times));
+}
+
+/**
+ * @param {Band[]} bands
+ * @param {number} start
+ * @param {number} end
+ */
+function shade(bands, start, end) {
+  /** @param {number} ms */
+  const percent = (ms) => Math.min(Math.max((ms - start) / (end - start), 0), 1) * 100;
+  const visible = bands.filter((it) => it.endMs >= start);
+  return visible.map(({ startMs, endMs, label, title }, index) => {
+    const text = element("span", "", label);
+    text.style.top = `${((index % LABEL_ROWS) / LABEL_ROWS) * 70}%`;
+    text.style[percent(startMs) < 70 ? "left" : "right"] = "0";
+    const band = Object.assign(element("div", "band", text), { title });
+    band.style.left = `${percent(startMs)}%`;
+    band.style.width = `${percent(endMs) - percent(startMs)}%`;
+    return band;
+  });
 }
 
 /**

@@ -9,6 +9,7 @@ import { groupColumns } from "./groups.js";
 import { healthNotices } from "./health.js";
 import { STAGES, slowRequestsCard } from "./requests.js";
 import { asOf, isComplete, unreachableBrokers, warnings } from "./snapshot.js";
+import { loadSpikes, spikeBands, spikesCard } from "./spikes.js";
 import { topicColumns } from "./topics.js";
 import { currentTotal, currentTraffic, THROUGHPUT, trafficCards } from "./traffic.js";
 
@@ -40,6 +41,7 @@ let pendingLists = null;
  * @param {Health | null} health
  */
 export async function overview(node, cluster, health) {
+  void loadSpikes();
   const [{ points }, apis, { notices, charts, cards, brokers }, slow] = await Promise.all([
     get("history"),
     get("requests"),
@@ -50,6 +52,7 @@ export async function overview(node, cluster, health) {
   const produce = apis.items.find((it) => it.api === "Produce");
   const window = `last ${seconds(apis.window_ms)}`;
   const own = `Node ${node.node_id}`;
+  const bands = spikeBands();
   return [
     ...healthNotices(health),
     ...notices,
@@ -59,7 +62,8 @@ export async function overview(node, cluster, health) {
     nodesCard(node, cluster, health, brokers),
     ...cards,
     chartCard([`${own} traffic`, "each second"], points, THROUGHPUT, byteRate, 1024),
-    chartCard([`${own} produce latency`, "each second"], points, LATENCY, duration),
+    chartCard([`${own} produce latency`, "each second"], points, LATENCY, duration, 1000, bands),
+    spikesCard(points[0]?.time_ms ?? node.time_ms),
     card("Cores and memory", `node ${node.node_id}, load in the last 10 s`, 6, cores(node)),
     card("Produce stages", `node ${node.node_id}, mean of the ${window}`, 6, stages(produce)),
     ...diskCards(node),

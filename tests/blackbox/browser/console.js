@@ -129,6 +129,12 @@ try {
   }
   await page.getByRole("columnheader", { name: "Write-backs" }).waitFor();
   await page.locator("path.line.amber").first().waitFor({ state: "attached" });
+  const spike = { start_time_ms: Date.now(), length_ms: 500, cause: "slow_client", node: 2 };
+  const spikes = { total: 1, items: [{ ...spike, explanation: facts.hostile }], gaps: [] };
+  await page.route("**/cluster/spikes*", (route) => route.fulfill({ json: spikes }));
+  await row("slow client", facts.hostile);
+  await page.locator(".band", { hasText: "slow client, node 2" }).waitFor();
+  await page.unroute("**/cluster/spikes*");
   assert.deepEqual(problems, []);
 
   await page.goto(`${facts.leader}#topics/payments?tab=records&partition=2`);

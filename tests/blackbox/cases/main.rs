@@ -30,6 +30,7 @@ mod directories;
 mod disk_faults;
 mod durability;
 mod epoch_bumps;
+mod explain;
 mod failover;
 mod faultfs_semantics;
 mod fetch;

@@ -1,0 +1,133 @@
+//! The cluster's nodes, and the changes of its metadata that they have all seen.
+
+use base::{CompactSort, SortedMap};
+use recording::{Entry, Event, Recordings};
+
+use crate::conditions::{Condition, Node};
+use crate::model::{CONTEXT_MS, Cause, Spike};
+use crate::timeline::{RESOLUTION_MS, Timeline};
+use crate::wording;
+
+/// The steps of one failover are at most this far apart.
+const FAILOVER_MS: i64 = 3_000;
+/// The most changes that follow a spike's sentence.
+const CONSEQUENCES_MAX: usize = 4;
+
+pub(crate) struct Cluster<'a> {
+    pub(crate) nodes: SortedMap<i32, Node<'a>>,
+    /// Each change once, from the node that saw it first.
+    pub(crate) changes: Timeline<'a>,
+}
+
+impl<'a> Cluster<'a> {
+    pub(crate) fn new(recordings: &'a Recordings) -> Self {
+        let nodes = recordings.nodes.iter().map(|it| (it.node, Node::new(it))).collect();
+        Self { nodes, changes: Timeline::new(distinct_changes(recordings)) }
+    }
+
+    /// A clause for a broker that was out of service at the end of `wait`.
+    pub(crate) fn absence(&self, id: i32, wait: &Entry) -> Option<String> {
+        let is_fenced = |it: &Entry| it.event == Event::Fencing { broker: id, is_fenced: true };
+        let was_fenced = self.changes.near(wait, FAILOVER_MS).any(is_fenced);
+        let restarts = self.nodes.get(&id).map(|node| &node.restarts);
+        let end_ms = wait.end_ms().saturating_add(RESOLUTION_MS / 10);
+        let earlier = restarts.and_then(|it| it.between(i64::MIN, end_ms).next_back());
+        let later = restarts.and_then(|it| it.between(wait.start_ms, i64::MAX).next());
+        // It is a crash only if the node recorded nothing in between.
+        let is_next = |start: &Entry| {
+            let entries = &self.nodes[&id].recording.entries;
+            let next = entries.get(entries.partition_point(|it| it.start_ms <= end_ms));
+            next.is_none_or(|next| next.start_ms >= start.start_ms)
+        };
+        let clause = match (earlier.map(|it| &it.event), later) {
+            (Some(Event::Stopping), _) => "which was shutting down",
+            (_, Some(it)) if it.event == Event::Started && is_next(it) => "which had crashed",
+            _ if was_fenced => "which was fenced",
+            _ => return None,
+        };
+        Some(clause.to_owned())
+    }
+
+    /// The reason of a broker's demotion at about this time.
+    pub(crate) fn demotion(&self, id: i32, wait: &Entry) -> Option<&'a str> {
+        self.changes.near(wait, FAILOVER_MS).find_map(|it| match &it.event {
+            Event::Demotion { broker, reason } if *broker == id => reason.as_deref(),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn has_lost_leaders(&self, id: i32, wait: &Entry) -> bool {
+        let mut changes = self.changes.near(wait, FAILOVER_MS);
+        changes.any(|it| matches!(it.event, Event::LeaderChange { from, .. } if from == id))
+    }
+
+    /// An election of the quorum during the wait.
+    pub(crate) fn controller_election(&self, wait: &Entry) -> Option<Condition> {
+        self.changes.near(wait, RESOLUTION_MS / 10).find_map(|it| match it.event {
+            Event::ControllerChange { leader } if leader >= 0 => {
+                let clause = format!("while node {leader} became the active controller");
+                Some(Condition::new(Cause::Election, leader, clause))
+            }
+            _ => None,
+        })
+    }
+
+    /// A sentence on what else happened to the spike's node.
+    pub(crate) fn consequences(&self, spike: &Spike) -> Option<String> {
+        let (id, mut phrases) = (spike.node, Vec::new());
+        let (from, to) = (spike.start_ms, spike.end_ms.saturating_add(RESOLUTION_MS));
+        let is_election = spike.cause == Cause::Election && spike.delay_ms.is_none();
+        let moves = self.nodes.get(&id).into_iter().flat_map(|it| it.moves.between(from, to));
+        for entry in self.changes.between(from, to).chain(moves) {
+            let phrase = match entry.event {
+                Event::LeaderChange { from, .. } if from == id && !is_election => "lost leadership",
+                Event::IsrChange { broker, has_joined: false, .. } if broker == id => "left ISRs",
+                Event::IsrChange { broker, .. } if broker == id => "joined ISRs",
+                Event::Fencing { broker, is_fenced: true } if broker == id => "was fenced",
+                Event::Demotion { broker, reason: Some(_) } if broker == id => "was demoted",
+                Event::ShardMove { .. } if spike.cause != Cause::ShardMove => {
+                    "rebalanced its shards"
+                }
+                _ => continue,
+            };
+            if !spike.sentence.contains(phrase) && !phrases.iter().any(|it| it == phrase) {
+                phrases.push(phrase.to_owned());
+            }
+        }
+        phrases.truncate(CONSEQUENCES_MAX);
+        (!phrases.is_empty()).then(|| format!("Broker {id} {}.", wording::list(&phrases)))
+    }
+}
+
+/// A node that was paused or cut off records a change late. It is a new change only if that node
+/// has already seen the previous one of its kind.
+fn distinct_changes(recordings: &Recordings) -> Vec<&Entry> {
+    let mut all = Vec::new();
+    for recording in &recordings.nodes {
+        let entries = recording.entries.iter();
+        all.extend(entries.filter_map(|it| Some((it, kind(&it.event)?, recording.node))));
+    }
+    all.compact_sort_by_key(|(entry, ..)| entry.start_ms);
+    let (mut distinct, mut latest) = (Vec::new(), SortedMap::<_, (i64, Vec<i32>)>::new());
+    for (entry, kind, node) in all {
+        let (since_ms, witnesses) = latest.entry(kind).or_insert((i64::MIN, Vec::new()));
+        if witnesses.contains(&node) || entry.start_ms.saturating_sub(*since_ms) > CONTEXT_MS {
+            (*since_ms, *witnesses) = (entry.start_ms, Vec::new());
+            distinct.push(entry);
+        }
+        witnesses.push(node);
+    }
+    distinct
+}
+
+/// What the entries of one change have in common on all nodes.
+fn kind(event: &Event) -> Option<(&'static str, i32, bool)> {
+    Some(match event {
+        Event::LeaderChange { from, .. } => ("leader", *from, true),
+        Event::IsrChange { broker, has_joined, .. } => ("isr", *broker, *has_joined),
+        Event::ControllerChange { leader } => ("controller", *leader, true),
+        Event::Fencing { broker, is_fenced } => ("fencing", *broker, *is_fenced),
+        Event::Demotion { broker, reason } => ("demotion", *broker, reason.is_some()),
+        _ => return None,
+    })
+}

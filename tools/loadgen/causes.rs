@@ -1,0 +1,181 @@
+//! The spikes on a step's timeline, with their causes from the brokers' flight recordings.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+use std::{fmt, thread};
+
+use base::CompactSort;
+use client::Session;
+use serde::{Deserialize, Serialize};
+use spikes::{Cause, Explanation, Query, THRESHOLD_MS};
+
+use crate::results::{Interval, Run, Step, significant};
+
+/// For each step, of the recorded spikes and of those that only the client saw.
+const SPIKES_MAX: usize = 20;
+const PRINTED_MAX: usize = 5;
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node records a delay within this time of its end.
+const RECORDING_LAG: Duration = Duration::from_secs(2);
+/// After a spike, the client needs about this many seconds to send its backlog.
+const AFTERMATH: f64 = 2.0;
+
+/// What has delayed any client of the cluster during a step.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Causes {
+    /// Ordered by their start.
+    pub(crate) spikes: Vec<Mark>,
+    /// What the list may lack.
+    pub(crate) gaps: Vec<String>,
+}
+
+/// A spike. Its times count from the end of the warm-up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) from_seconds: f64,
+    pub(crate) to_seconds: f64,
+    delay_ms: Option<u32>,
+    cause: String,
+    /// None if only the client saw it.
+    node: Option<i32>,
+    explanation: String,
+}
+
+/// Runs after the last step, so that it disturbs none. Without recordings, as on Kafka, the run
+/// stays as it is.
+pub(crate) fn add(session: &Session, run: &mut Run) {
+    let ranges = || run.steps.iter().filter_map(|step| Some(query(step)?.evidence_range()));
+    let Some((first, last)) = ranges().next().zip(ranges().next_back()) else { return };
+    let session = &mut session.fork_with_timeout(READ_TIMEOUT).with_retry_timeout(Duration::ZERO);
+    let mut collect = || {
+        let all = client::recordings::collect(session, first.start..last.end, READ_TIMEOUT);
+        all.ok().filter(|it| !it.nodes.is_empty())
+    };
+    let Some(mut recordings) = collect() else { return };
+    let slow_ms = f64::from(THRESHOLD_MS) + f64::from(run.workload.linger_ms);
+    let mut ending = run.steps.last().into_iter().flat_map(|it| it.timeline.iter().rev().take(2));
+    if ending.any(|it| it.produce_p99_ms.is_none_or(|ms| ms >= slow_ms)) {
+        thread::sleep(RECORDING_LAG);
+        recordings = collect().unwrap_or(recordings);
+    }
+    for step in &mut run.steps {
+        let Some(query) = query(step) else { continue };
+        let mut causes = Causes::new(spikes::explain(&recordings, &query), &query);
+        causes.add_unrecorded(&step.timeline, slow_ms);
+        step.details.causes = Some(causes);
+    }
+}
+
+/// The worst spikes of a step, as lines for the terminal.
+pub(crate) fn lines(step: &Step) -> Vec<String> {
+    let mut marks = Vec::from_iter(step.details.causes.iter().flat_map(|it| &it.spikes));
+    let omitted = marks.len().saturating_sub(PRINTED_MAX);
+    marks.compact_sort_by_key(|it| Reverse(it.delay_ms.unwrap_or(spikes::UNMEASURED_DELAY_MS)));
+    marks.truncate(PRINTED_MAX);
+    marks.compact_sort_by(|one, other| one.from_seconds.total_cmp(&other.from_seconds));
+    let rest = (omitted > 0).then(|| format!("further spikes in --json and --html: {omitted}"));
+    marks.into_iter().map(Mark::to_string).chain(rest).collect()
+}
+
+fn query(step: &Step) -> Option<Query> {
+    let [start, end] = step.details.measured_unix_ms?;
+    Some(Query { range: start..end, threshold_ms: THRESHOLD_MS, spikes_max: SPIKES_MAX })
+}
+
+impl Causes {
+    fn new(Explanation { spikes, omitted, gaps }: Explanation, query: &Query) -> Self {
+        let seconds = |ms: i64| ms.saturating_sub(query.range.start).max(0) as f64 / 1e3;
+        let marks = spikes.into_iter().map(|it| Mark {
+            from_seconds: seconds(it.start_ms),
+            to_seconds: seconds(it.end_ms),
+            delay_ms: it.delay_ms,
+            cause: it.cause.name().to_owned(),
+            node: Some(it.node),
+            explanation: it.sentence,
+        });
+        let rest = (omitted > 0).then(|| format!("The list omits the {omitted} mildest spikes."));
+        let gaps = gaps.into_iter().map(|it| it.sentence).chain(rest).collect();
+        Self { spikes: marks.collect(), gaps }
+    }
+
+    /// Marks the slow intervals that no recorded spike accounts for.
+    fn add_unrecorded(&mut self, timeline: &[Interval], slow_ms: f64) {
+        // An omitted spike may account for them.
+        if self.spikes.len() >= SPIKES_MAX {
+            return;
+        }
+        let length = timeline.first().map_or(0.0, |it| it.seconds);
+        let mut periods = Vec::<(f64, f64, f64)>::new();
+        for interval in timeline {
+            let Some(ms) = interval.produce_p99_ms.filter(|ms| *ms >= slow_ms) else { continue };
+            let (from, to) = ((interval.seconds - length - ms / 1e3).max(0.0), interval.seconds);
+            if self
+                .spikes
+                .iter()
+                .any(|it| it.from_seconds <= to && from <= it.to_seconds + AFTERMATH)
+            {
+                continue;
+            }
+            match periods.last_mut().filter(|last| from <= last.1) {
+                Some(last) => *last = (last.0, to, last.2.max(ms)),
+                None => periods.push((from, to, ms)),
+            }
+        }
+        periods.compact_sort_by(|one, other| other.2.total_cmp(&one.2));
+        self.spikes.extend(periods.into_iter().take(SPIKES_MAX).map(|(from, to, ms)| Mark {
+            from_seconds: from,
+            to_seconds: to,
+            delay_ms: Some(ms as u32),
+            cause: Cause::Unknown.name().to_owned(),
+            node: None,
+            explanation: format!(
+                "The produce p99 reached {} ms, and the recordings do not show why.",
+                significant(ms)
+            ),
+        }));
+        self.spikes.compact_sort_by(|one, other| one.from_seconds.total_cmp(&other.from_seconds));
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { from_seconds, cause, explanation, .. } = self;
+        write!(formatter, "spike at {from_seconds:.1} s ({cause}): {explanation}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spikes::Spike;
+
+    use super::*;
+    use crate::results::Tally;
+
+    #[test]
+    fn slow_intervals_without_a_recorded_cause_are_marked_as_unknown() {
+        let spike = Spike {
+            start_ms: 51_200,
+            end_ms: 52_000,
+            delay_ms: Some(800),
+            cause: Cause::SlowDisk,
+            node: 3,
+            client_id: None,
+            sentence: "It synced.".to_owned(),
+        };
+        let query = Query { range: 50_000..60_000, threshold_ms: 100, spikes_max: 1 };
+        let mut causes =
+            Causes::new(Explanation { spikes: vec![spike], ..Default::default() }, &query);
+        let p99s = [5.0, 800.0, 300.0, 5.0, 5.0, 99.0, 5.0, 200.0, 400.0, 5.0].into_iter();
+        let timeline = Vec::from_iter(p99s.enumerate().map(|(index, ms)| Interval {
+            produce_p99_ms: Some(ms),
+            ..Interval::new(&Tally::default(), index, Duration::from_secs(1), None)
+        }));
+        causes.add_unrecorded(&timeline, 100.0);
+        let expected = [
+            "spike at 1.2 s (slow_disk): It synced.",
+            "spike at 6.8 s (unknown): The produce p99 reached 400 ms, and the recordings do not \
+             show why.",
+        ];
+        assert_eq!(Vec::from_iter(causes.spikes.iter().map(Mark::to_string)), expected);
+    }
+}
