@@ -75,7 +75,8 @@ impl<S: Default> Server<S> {
 
     #[inline(never)]
     fn count_failure(&mut self, request: Token, code: ErrorCode) {
-        if let Some(entry) = self.requests.get(request) {
+        if let Some(entry) = self.requests.get_mut(request) {
+            entry.ensure_trace(&mut self.metrics);
             self.metrics.count_error(entry.trace, code);
             self.count_client_error(request, code);
         }

@@ -1,11 +1,12 @@
 //! Decides which requests are traced, and passes the slow ones to the flight recorder.
 //!
-//! Without metrics, a request gets its trace only once it is known to be slow.
+//! Without metrics, a request gets its trace only once it is known to be slow, or has failed.
 
 use base::{Duration, Instant, ShardId, Token};
+use client_stats::{ClientInterval, ClientName};
 use io_api::SocketId;
 use metadata::Image;
-use recording::{Recorder, SLOW_MIN};
+use recording::{BusyClient, ClientLoad, Event, Recorder, SLOW_MIN};
 use telemetry::AppendTimes;
 
 use super::{Entry, Server};
@@ -46,6 +47,9 @@ impl<S: Default> Server<S> {
         while let Some(entry) = self.metrics.next_unrecorded(shard, image) {
             recorder.add(entry);
         }
+        if let Some(interval) = self.take_client_interval() {
+            record_clients(recorder, shard, &interval);
+        }
     }
 }
 
@@ -77,4 +81,21 @@ impl<S> Entry<S> {
     fn kind(&self) -> Kind {
         Kind { key: self.context.api.key, class: self.account.class }
     }
+}
+
+fn record_clients(recorder: &Recorder, shard: ShardId, interval: &ClientInterval) {
+    let client = |it: &ClientName| recording::Client::new(&it.client_id, &it.principal, it.host);
+    for it in interval.throttled.iter().filter(|it| it.longest >= SLOW_MIN) {
+        let event = Event::Throttle { client: client(&it.name), quota: it.quota.into() };
+        recorder.add(recording::Entry::new(it.at + it.longest, it.longest, event));
+    }
+    let seconds = interval.end.since(interval.start).as_secs_f32().max(1.0);
+    let rate = |count: u64| (count as f32 / seconds).round() as u32;
+    let busiest = interval.busiest.iter().map(|it| {
+        let (api, requests_per_second) = (it.api.name().into(), rate(it.requests));
+        (it.name.pattern.clone(), BusyClient { client: client(&it.name), api, requests_per_second })
+    });
+    let (requests, connections) = (rate(interval.requests), rate(interval.connections));
+    let load = ClientLoad { end: interval.end, requests, connections, busiest: busiest.collect() };
+    recorder.set_clients(shard, load);
 }

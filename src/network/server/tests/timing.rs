@@ -1,6 +1,6 @@
 //! Which requests reach the flight recorder, with and without metrics.
 
-use recording::{Event, Stages};
+use recording::{Archivist, Event, Query, Recorder, Stages};
 
 use super::*;
 
@@ -81,13 +81,39 @@ fn neither_a_long_poll_nor_the_request_behind_it_is_slow() {
     });
 }
 
+fn throttle(harness: &mut Harness, _: SocketId) {
+    let response = CreateTopicsResponse { throttle_time_ms: 300, ..Default::default() };
+    let response = encode_response::<CreateTopicsRequest>(1, 7, &response).unwrap();
+    let (request, _) = harness.pending.pop_front().unwrap();
+    harness.server.respond_throttled(harness.now, request, response.into_bytes());
+    harness.settle();
+    harness.advance(DELAY);
+}
+
 #[test]
 fn the_delay_of_a_quota_is_no_part_of_the_next_request() {
-    check(&[frame("admin", &CreateTopicsRequest::default(), 0), metadata()], &[], |harness, _| {
-        let response = CreateTopicsResponse { throttle_time_ms: 300, ..Default::default() };
-        let response = encode_response::<CreateTopicsRequest>(1, 7, &response).unwrap();
-        let (request, _) = harness.pending.pop_front().unwrap();
-        harness.server.respond_throttled(harness.now, request, response.into_bytes());
-        harness.advance(DELAY);
-    });
+    check(&[frame("admin", &CreateTopicsRequest::default(), 0), metadata()], &[], throttle);
+}
+
+#[test]
+fn throttled_and_busy_clients_are_recorded() {
+    let (mut harness, recorder) = (Harness::new(64 * MB), Recorder::default());
+    harness.server.count_clients_in(Default::default(), 1);
+    let socket = harness.connect(&[frame("admin", &CreateTopicsRequest::default(), 0)]);
+    harness.settle();
+    throttle(&mut harness, socket);
+    harness.response_bytes = Some(1);
+    harness.connect(&vec![metadata(); 50]);
+    harness.settle();
+    harness.advance(client_stats::INTERVAL - DELAY);
+    harness.server.record(&recorder, ShardId(0), None);
+    Archivist::new(recorder.clone(), 1).archive(Now { mono: harness.now, wall_ms: 1_000 });
+    let entries = Query::ALL.run(&recorder, 1, 1, 0).entries().unwrap();
+    let (Event::Throttle { client, .. }, Event::Load(load)) =
+        (&entries[0].event, &entries[1].event)
+    else {
+        panic!("{entries:?}")
+    };
+    assert_eq!((&*client.id, entries[0].start_ms, entries[0].duration_ms), ("admin", 0, 300));
+    assert_eq!((load.requests_per_second, &*load.clients[0].client.id), (51, "client"));
 }

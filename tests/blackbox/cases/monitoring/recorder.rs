@@ -82,3 +82,25 @@ fn a_hung_disk_is_recorded_and_readable_while_it_holds_the_recorders_file() {
         entries.any(|it| matches!(it.event, Event::DiskWait { .. }) && it.duration_ms >= 500)
     });
 }
+
+#[test]
+fn a_consumer_that_reads_late_is_in_the_send_stage() {
+    if is_kafka() {
+        return;
+    }
+    let broker = Broker::start(&[("socket.send.buffer.bytes", "16384")]);
+    let (mut slow, mut other) = (broker.connection(), broker.connection());
+    other.create_topic(TOPIC, 1, &[]).unwrap();
+    let batch = Batch { values: vec![vec![0; 900_000]], ..Batch::default() }.encode();
+    for _ in 0..4 {
+        other.produce(TOPIC, 0, batch.clone().into()).unwrap();
+    }
+    let sent = slow.send(12, &requests::fetch(TOPIC, 0, 0, i32::MAX)).unwrap();
+    slow.socket().peek(&mut [0]).unwrap();
+    let mut poll = requests::fetch(TOPIC, 0, 4, i32::MAX);
+    (poll.min_bytes, poll.max_wait_ms) = (1, 500);
+    other.call_at(12, &poll).unwrap();
+    slow.receive(sent).unwrap();
+    let is_late = |event: &Event| matches!(event, Event::Request(it) if it.stages.send > 0);
+    await_that("the fetch is recorded", || count(&broker, &is_late) > 0);
+}
