@@ -362,6 +362,9 @@ const FILE_ONLY_KEYS: &[&str] = &["advertised.listeners", "config.providers"];
 /// Topic defaults that have no effect.
 const IGNORED_TOPIC_DEFAULTS: &[&str] = &["compression.lz4.level", "log.preallocate"];
 
+/// The default of `net.core.somaxconn` since Linux 5.4.
+const DEFAULT_LISTEN_BACKLOG: i32 = 4096;
+
 /// The only value of `replica.selector.class` that is implemented.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
@@ -481,6 +484,15 @@ impl BrokerConfig {
     /// Whether the operator has set the key, even to its default.
     pub fn is_set(&self, key: &str) -> bool {
         self.settings.originals().contains_key(key)
+    }
+
+    /// The length of each listen queue. Kafka's default of 50 applies only if it is set, because
+    /// each connection beyond the queue waits a second or more for a retransmission.
+    pub fn listen_backlog(&self) -> i32 {
+        match self.is_set("socket.listen.backlog.size") {
+            true => self.simple.socket_listen_backlog_size,
+            false => DEFAULT_LISTEN_BACKLOG,
+        }
     }
 
     /// `listener.name.LISTENER.KEY`, or else `KEY`, as it was written. Defaults do not apply.

@@ -56,7 +56,7 @@ impl Listeners {
         Self {
             shard: ShardId(params.data_shards),
             listeners,
-            backlog: config.socket_listen_backlog_size,
+            backlog: params.config.listen_backlog(),
             server,
             gate: ConnectionGate::default(),
             limits: ConnectionConfig::new(&params.config, params.connections_max),

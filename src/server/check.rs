@@ -126,6 +126,9 @@ fn describe(Prepared { plan, layout, tasks, .. }: &Prepared, report: &mut Report
     layout.warning().iter().for_each(|warning| report.warning("cores", warning));
     report.ok("memory", &format!("{} MiB for requests and responses", plan.memory_bytes / MIB));
     let limit = tasks.limit.map_or("unlimited".to_owned(), |limit| limit.to_string());
+    if let Some(warning) = crate::listeners::backlog_warning(&plan.config) {
+        report.warning("limits", &warning);
+    }
     match tasks.warning() {
         Some(warning) => report.warning("limits", &warning),
         None => report.ok("limits", &format!("{limit} tasks, for up to {} threads", tasks.wanted)),

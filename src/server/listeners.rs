@@ -31,6 +31,19 @@ pub(crate) fn admin_address(config: &BrokerConfig) -> Result<Option<SocketAddr>,
     address.map(Some).map_err(|error| format!("corelane.admin.listener: {error}"))
 }
 
+/// The kernel shortens a listen queue without an error.
+pub(crate) fn backlog_warning(config: &BrokerConfig) -> Option<String> {
+    #[allow(clippy::disallowed_methods)] // Runs before the shards start.
+    let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").ok()?;
+    let (allowed, wanted) = (allowed.trim().parse::<i32>().ok()?, config.listen_backlog());
+    (allowed < wanted).then(|| {
+        format!(
+            "net.core.somaxconn limits each listen queue to {allowed} connections, so a larger \
+             burst waits for retransmissions: raise it to {wanted}"
+        )
+    })
+}
+
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
     let address = resolve(&listener.host, listener.port)
         .map_err(|error| format!("listener {}: {error}", listener.name))?;

@@ -13,8 +13,8 @@ use crate::cli::StartOptions;
 use crate::descriptors::Descriptors;
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
-use crate::listeners::{admin_address, listeners};
 use crate::recorder_file::RecorderFile;
+use crate::listeners::{admin_address, backlog_warning, listeners};
 use crate::tasks::{Tasks, tls_threads};
 use crate::{admin_listener, configuration, io_settings, memory, output, remote, systemd};
 
@@ -123,6 +123,7 @@ impl Prepared {
         self.security_warnings().into_iter().for_each(log_warning);
         let Prepared { mut plan, layout, tasks, mut settings, tls, store } = self;
         tasks.warning().into_iter().chain(layout.warning()).for_each(log_warning);
+        backlog_warning(&plan.config).into_iter().for_each(log_warning);
         tracing::info!(
             node = %plan.config.node_id,
             cluster = directories.cluster_id,

@@ -150,7 +150,7 @@ impl Listeners {
         cx.effects.socket(SocketEffect::Listen {
             token: token_of(number),
             address,
-            backlog: cx.setup.config.simple.socket_listen_backlog_size,
+            backlog: cx.setup.config.listen_backlog(),
             tls: slot.protocol.uses_tls().then(|| Arc::clone(&slot.name)),
         });
     }

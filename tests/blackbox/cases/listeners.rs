@@ -118,6 +118,26 @@ fn a_paused_node_has_as_many_pending_connections_as_its_backlog() {
     }
 }
 
+#[test]
+fn the_default_backlog_holds_a_burst_and_a_capped_one_causes_a_warning() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("it exists");
+    let allowed: usize = allowed.trim().parse().expect("a number");
+    let (burst, broker) = (allowed.min(2000), Broker::start(&[]));
+    pause(&broker);
+    for port in [broker.port(), broker.controller_port()] {
+        let address = (Ipv4Addr::LOCALHOST, port).into();
+        // A closed connection stays in the queue.
+        let connect = |_| TcpStream::connect_timeout(&address, 10 * BLOCKED_AFTER).ok();
+        assert_eq!((0..burst).map_while(connect).count(), burst);
+    }
+    assert_eq!(broker.log_text().contains("somaxconn"), allowed < 4096);
+    Broker::start(&[("socket.listen.backlog.size", &(allowed + 1).to_string())])
+        .await_log(&format!("net.core.somaxconn limits each listen queue to {allowed} "));
+}
+
 // Tests configs (broker): socket.send.buffer.bytes socket.receive.buffer.bytes
 #[test]
 fn the_kernel_buffers_as_much_of_a_connection_as_configured() {
