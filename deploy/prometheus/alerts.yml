@@ -294,6 +294,51 @@ groups:
         annotations:
           summary: "A transaction on {{ $labels.instance }} has outlived the default maximum timeout."
 
+      - alert: CorelaneLateTransaction
+        expr: |-
+          kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+          and on (job, namespace) corelane:cluster
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A hanging transaction blocks consumers on {{ $labels.instance }}; see corelane txn list --blocking."
+
+      - alert: CorelaneProducerIdsFillingUp
+        expr: corelane_producer_id_used_ratio > 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A partition on {{ $labels.instance }} is filling with producer ids. Their source: {{ $labels.application }}."
+
+      - alert: CorelaneProducersRefused
+        expr: increase(corelane_producer_id_refusals_total[5m]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses new producers; its log names the application."
+
+      - alert: CorelaneManyProducerIds
+        expr: |-
+          kafka_server_replicamanager_produceridcount > 5e6
+          and on (job, namespace) corelane:cluster
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Producer ids take about 1 GB or more on {{ $labels.instance }}; see corelane cluster clients --sort producer-ids."
+
+      - alert: CorelaneClientThrottled
+        expr: |-
+          (
+            label_replace(kafka_server_produce_throttle_time > 0, "quota", "produce", "", "")
+            or label_replace(kafka_server_fetch_throttle_time > 0, "quota", "fetch", "", "")
+            or label_replace(kafka_server_request_throttle_time > 0, "quota", "request", "", "")
+          )
+          and on (job, namespace) corelane:cluster
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.quota }} quota of user '{{ $labels.user }}' and client id '{{ $labels.client_id }}' delays requests on {{ $labels.instance }}."
+
       - alert: CorelaneFileDescriptors
         expr: |-
           process_open_fds / process_max_fds > 0.9

@@ -810,3 +810,110 @@ tests:
           - exp_labels: { job: events, instance: a, listener: A, severity: critical }
             exp_annotations:
               summary: "The certificate of listener A on a has expired."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="events", instance="a"}'
+        values: 1x60
+      - series: 'corelane_ready{job="healthy", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{job="kafka", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{job="events", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{job="healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneLateTransaction, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneLateTransaction
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: critical }
+            exp_annotations:
+              summary: "A hanging transaction blocks consumers on a; see corelane txn list --blocking."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_producer_id_used_ratio{job="events", instance="a", application="User:batch"}'
+        values: 0.3x60
+      - series: 'corelane_producer_id_used_ratio{job="healthy", instance="a", application="User:batch"}'
+        values: 0.2x60
+    alert_rule_test:
+      - { alertname: CorelaneProducerIdsFillingUp, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneProducerIdsFillingUp
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, application: "User:batch", severity: warning }
+            exp_annotations:
+              summary: "A partition on a is filling with producer ids. Their source: User:batch."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_producer_id_refusals_total{job="events", instance="a"}'
+        values: 0+1x60
+      - series: 'corelane_producer_id_refusals_total{job="healthy", instance="a"}'
+        values: 9x60
+    alert_rule_test:
+      - { alertname: CorelaneProducersRefused, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneProducersRefused
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a refuses new producers; its log names the application."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="events", instance="a"}'
+        values: 1x60
+      - series: 'corelane_ready{job="healthy", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_produceridcount{job="kafka", instance="a"}'
+        values: 6000000x60
+      - series: 'kafka_server_replicamanager_produceridcount{job="events", instance="a"}'
+        values: 6000000x60
+      - series: 'kafka_server_replicamanager_produceridcount{job="healthy", instance="a"}'
+        values: 4000000x60
+    alert_rule_test:
+      - { alertname: CorelaneManyProducerIds, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneManyProducerIds
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "Producer ids take about 1 GB or more on a; see corelane cluster clients --sort producer-ids."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="events", instance="a"}'
+        values: 1x60
+      - series: 'corelane_ready{job="healthy", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_produce_throttle_time{job="kafka", instance="a", user="alice", client_id="app"}'
+        values: 200x60
+      - series: 'kafka_server_produce_throttle_time{job="events", instance="a", user="alice", client_id="app"}'
+        values: 200x60
+      - series: 'kafka_server_produce_throttle_time{job="healthy", instance="a", user="alice", client_id="app"}'
+        values: 200x10 0x50
+      - series: 'kafka_server_fetch_throttle_time{job="events", instance="a", user="alice", client_id="app"}'
+        values: 200x60
+      - series: 'kafka_server_fetch_throttle_time{job="healthy", instance="a", user="alice", client_id="app"}'
+        values: 200x10 0x50
+      - series: 'kafka_server_request_throttle_time{job="events", instance="a", user="alice", client_id="app"}'
+        values: 200x60
+      - series: 'kafka_server_request_throttle_time{job="healthy", instance="a", user="alice", client_id="app"}'
+        values: 200x10 0x50
+    alert_rule_test:
+      - { alertname: CorelaneClientThrottled, eval_time: 14m, exp_alerts: [] }
+      - alertname: CorelaneClientThrottled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, user: "alice", client_id: "app", quota: "produce", severity: warning }
+            exp_annotations:
+              summary: "The produce quota of user 'alice' and client id 'app' delays requests on a."
+          - exp_labels: { job: events, instance: a, user: "alice", client_id: "app", quota: "fetch", severity: warning }
+            exp_annotations:
+              summary: "The fetch quota of user 'alice' and client id 'app' delays requests on a."
+          - exp_labels: { job: events, instance: a, user: "alice", client_id: "app", quota: "request", severity: warning }
+            exp_annotations:
+              summary: "The request quota of user 'alice' and client id 'app' delays requests on a."

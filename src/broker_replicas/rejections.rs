@@ -113,6 +113,8 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
             Some(old) if old.blocks(now, batch) => old.next = next,
             Some(old) => *old = Rejection { had_gap: old.had_gap && old.is_of(batch), ..new },
             None if has_room => drop(self.entries.insert(key, new)),
+            // A block rejects no first batch, so it cannot renew itself in this way.
+            None if first == 0 => drop(self.overflowed.insert(at.0, now + BLOCK_TIME)),
             None => drop(self.overflowed.entry(at.0).or_insert(now + BLOCK_TIME)),
         }
     }
@@ -274,6 +276,15 @@ mod tests {
         table.record(later, (0, ()), batch(1, 0, 104), FULL);
         assert_eq!(send(&mut table, later + RETENTION, batch(2, 0, 0)), None);
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn each_first_batch_beyond_the_limit_renews_the_block() {
+        let (mut table, now) = (Rejections { limit: 0, ..Rejections::default() }, Instant::ZERO);
+        table.record(now, (0, ()), batch(1, 0, 0), FULL);
+        table.record(now + BLOCK_TIME / 2, (0, ()), batch(2, 0, 0), FULL);
+        assert_eq!(send(&mut table, now + BLOCK_TIME, batch(2, 0, 2)), RETRY);
+        assert_eq!(send(&mut table, now + BLOCK_TIME * 3 / 2, batch(3, 0, 6)), None);
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Reporter {
             Stage::Replicas => {
                 let traffic = sources.handlers.topic_traffic();
                 let count = |topic, counters| traffic.add(cx.image, topic, counters);
-                let is_complete = sources.replicas.report(&mut report, count);
+                let is_complete = sources.replicas.report(cx, &mut report, count);
                 if is_complete { Stage::Tiering(0) } else { Stage::Replicas }
             }
             Stage::Tiering(from) if let Some(tiering) = sources.tiering => {

@@ -28,13 +28,14 @@ pub use snapshot::{BadSnapshot, format_snapshot, parse_snapshot};
 
 /// The largest snapshot that is loaded, in bytes: more than a million producers.
 pub(crate) const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
-/// A leader refuses the batches of further producers until some have expired.
-const PRODUCERS_MAX: usize = 400_000;
+/// The most producers that a leader may admit. Its replicas evict none of these.
+pub const PRODUCERS_MAX: usize = 500_000;
 /// Replicated and replayed batches cannot be refused, and a replica may expire producers later than
 /// its leader. At this many it evicts those that expire first, but no open transaction.
-const ENTRIES_MAX: usize = 2 * PRODUCERS_MAX;
+const ENTRIES_MAX: usize = 800_000;
 /// How many are evicted at once. More than [`PRODUCERS_MAX`] stay, so the leader has expired these.
 const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
+const _: () = assert!(ENTRIES_MAX - EVICTED_AT_ONCE > PRODUCERS_MAX);
 /// How many producers outlast an expiry check although their last timestamp has expired. A new
 /// replica or a replay makes all producers of a log look active, and they must not fill it.
 const BACKDATED_MAX: usize = 1_000;
@@ -125,6 +126,7 @@ impl Producers {
         }
     }
 
+    #[inline]
     pub(crate) fn count(&self) -> usize {
         self.entries.len()
     }
@@ -144,7 +146,6 @@ impl Producers {
                 }
                 checked => checked,
             },
-            None if self.is_full() => Err(ProducerError::TooManyProducers { limit: PRODUCERS_MAX }),
             None => Ok(None),
         }
     }
@@ -154,9 +155,9 @@ impl Producers {
         self.inherited.on_elected(now_ms, end);
     }
 
-    /// Whether new producers are refused.
-    pub(crate) fn is_full(&self) -> bool {
-        self.entries.len() >= PRODUCERS_MAX
+    /// When the producer of the oldest open transaction last wrote.
+    pub(crate) fn oldest_transaction_written_ms(&self) -> Option<i64> {
+        Some(self.entries.get(&self.transactions.oldest_open()?)?.written_ms)
     }
 
     /// Dates the producers of a recovered log. `modified_ms` is an upper bound of the time at which

@@ -13,8 +13,8 @@ use crate::cli::StartOptions;
 use crate::descriptors::Descriptors;
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
-use crate::recorder_file::RecorderFile;
 use crate::listeners::{admin_address, backlog_warning, listeners};
+use crate::recorder_file::RecorderFile;
 use crate::tasks::{Tasks, tls_threads};
 use crate::{admin_listener, configuration, io_settings, memory, output, remote, systemd};
 

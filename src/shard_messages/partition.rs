@@ -1,9 +1,11 @@
 //! Requests from a connection's home shard to the shard that owns a partition, and their results.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base::{
-    Instant, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, Token, TopicPartition,
+    Instant, LeaderEpoch, NodeId, Offset, Principal, ProducerEpoch, ProducerId, ShardId, Token,
+    TopicPartition,
 };
 use bytes::Bytes;
 use io_api::SocketId;
@@ -30,6 +32,19 @@ pub struct AppendPartition {
     pub needs_all: bool,
     /// Set if the request has a transactional id.
     pub transaction: Option<Arc<Transaction>>,
+    /// Set only if the batch has a producer's first sequence, so that other batches copy nothing.
+    pub origin: Option<Box<ProducerOrigin>>,
+}
+
+/// The client of a producer that may be new to a partition.
+#[derive(Clone, Debug)]
+pub struct ProducerOrigin {
+    /// Its authenticated identity.
+    pub principal: Principal,
+    /// Empty if it has none.
+    pub client_id: Str,
+    /// Its address.
+    pub host: IpAddr,
 }
 
 /// The transaction of a Produce request (KIP-890).

@@ -38,6 +38,8 @@ pub struct DataReport {
     pub all_topics: TopicCounters,
     /// Counts over all of its replicas, listed or not.
     pub replicas: ReplicaCounts,
+    /// Who fills the partitions that it leads with producer ids.
+    pub producer_ids: crate::ProducerIdUsage,
     /// Its replicas whose logs are open.
     pub partitions: Vec<PartitionReport>,
     /// Replicas beyond the limit of that list.
@@ -251,6 +253,12 @@ summable! {
         isr_shrinks,
         /// Times that it became larger.
         isr_expands,
+        /// The unexpired producer ids of all logs.
+        producer_ids,
+        /// Batches of new producers that were refused at a partition's limit.
+        producer_refusals,
+        /// Leaders with a transaction that should have timed out.
+        late_transactions,
     }
 }
 

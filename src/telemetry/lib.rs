@@ -11,6 +11,7 @@ mod balancer;
 mod data;
 mod latency;
 mod node;
+mod producer_ids;
 mod quorum;
 mod quotas;
 mod requests;
@@ -31,6 +32,7 @@ pub use data::{
 };
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};
+pub use producer_ids::ProducerIdUsage;
 pub use quorum::{ControllerReport, QuorumReport, RaftReport, ReplicaProgress};
 pub use quotas::QuotaReport;
 pub use requests::{

@@ -385,7 +385,13 @@ pub(crate) fn stamped(batch: &Bytes, offset: i64, epoch: i32) -> Bytes {
 }
 
 pub fn append_request(index: i32, records: Bytes) -> AppendRequest {
-    let part = AppendPartition { key: key(index), records, needs_all: true, transaction: None };
+    let part = AppendPartition {
+        key: key(index),
+        records,
+        needs_all: true,
+        transaction: None,
+        origin: None,
+    };
     AppendRequest { partitions: vec![part] }
 }
 

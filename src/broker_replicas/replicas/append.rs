@@ -395,7 +395,7 @@ fn try_append(
         return Ok(PartState::Done(rejection));
     }
     let (waiter, end_before) = (Waiter::Produce(*slot), log.end_offset());
-    let result = partitions[token].append_from_client(now, log, batch, waiter, part.needs_all);
+    let result = partitions[token].append_from_client(now, log, batch, waiter, part);
     if log.end_offset() > end_before {
         writer.into_iter().for_each(|writer| partitions.guards_mut().release(writer));
         if !rejections.is_empty()

@@ -7,12 +7,15 @@ use telemetry::{DataReport, PartitionReport, TopicCounters};
 
 use super::partition::{Activity, Partition};
 use super::partitions::Partitions;
+use crate::context::Context;
 use crate::logs::{LogSet, ManagedLog};
 
 /// Replicas that one turn visits.
 const REPLICAS_PER_SLICE: Tunable = Tunable::new("reported replicas", 1, 128);
 /// Replicas that a report lists.
 const LISTED_MAX: usize = 50_000;
+/// A transaction is late this long after `transaction.max.timeout.ms` (KIP-664).
+const LATE_TRANSACTION_MARGIN_MS: i64 = 300_000;
 
 /// Visits the replicas in slices, and collects what they have counted since the last visit.
 #[derive(Debug, Default)]
@@ -21,6 +24,7 @@ pub(super) struct Census {
     next_slot: usize,
     isr_shrinks: u64,
     isr_expands: u64,
+    producer_refusals: u64,
     /// The traffic of replicas that were removed before a visit.
     orphaned: TopicCounters,
 }
@@ -33,6 +37,7 @@ impl Census {
     /// Adds the next replicas to `report`. Returns true after the last, and then starts over.
     pub(super) fn advance(
         &mut self,
+        cx: &Context<'_>,
         logs: &LogSet,
         partitions: &mut Partitions,
         report: &mut DataReport,
@@ -44,6 +49,7 @@ impl Census {
             let Some(log) = logs.get(token) else { continue };
             count_traffic(log.key().topic, self.collect(partition.take_activity()));
             describe(log, partition, report);
+            describe_producers(cx, log, partition, report);
         }
         if self.next_slot < partitions.slots() {
             return false;
@@ -54,6 +60,7 @@ impl Census {
         report.replicas.lost_offsets = logs.lost_offsets();
         report.replicas.isr_shrinks = self.isr_shrinks;
         report.replicas.isr_expands = self.isr_expands;
+        report.replicas.producer_refusals = self.producer_refusals;
         true
     }
 
@@ -66,6 +73,7 @@ impl Census {
         let Activity { messages_in, bytes_in, replication_bytes_in, .. } = activity;
         self.isr_shrinks += activity.isr_shrinks;
         self.isr_expands += activity.isr_expands;
+        self.producer_refusals += activity.producer_refusals;
         TopicCounters { messages_in, bytes_in, replication_bytes_in, ..Default::default() }
     }
 }
@@ -115,8 +123,33 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
     });
 }
 
+fn describe_producers(
+    cx: &Context<'_>,
+    log: &ManagedLog,
+    partition: &Partition,
+    report: &mut DataReport,
+) {
+    let ids = log.producer_count();
+    if ids == 0 || log.state() == LogState::Failed {
+        return;
+    }
+    report.replicas.producer_ids += ids as u64;
+    if partition.is_leader() {
+        let (ratio, application) = partition.producer_limit.describe(ids);
+        report.producer_ids.add(application, ratio);
+        let timeout_ms = i64::from(cx.setup.config.simple.transaction_max_timeout_ms);
+        let late_before_ms = cx.now.wall_ms - timeout_ms - LATE_TRANSACTION_MARGIN_MS;
+        let is_late = log.oldest_transaction_written_ms().is_some_and(|it| it < late_before_ms);
+        report.replicas.late_transactions += u64::from(is_late);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use base::{Offset, ProducerEpoch, ProducerId, Token};
+    use records::{BatchBuilder, Compression, MaxTimestamp, NewRecord};
+
+    use super::super::acks::{Slot, Waiter};
     use super::*;
     use crate::logs::testing::{TestLogs, config, state};
 
@@ -131,9 +164,42 @@ mod tests {
             let log = &mut test.manager.logs_mut()[token];
             partitions.add(token).update(&test.shard.cx(), log, &state);
             let mut report = DataReport::default();
-            Census::default().advance(test.manager.logs(), &mut partitions, &mut report, |_, _| ());
+            Census::default().advance(
+                &test.shard.cx(),
+                test.manager.logs(),
+                &mut partitions,
+                &mut report,
+                |_, _| (),
+            );
             assert_eq!(report.replicas.under_replicated, under_replicated);
             assert_eq!(report.partitions[0].replicas, 3);
+        }
+    }
+
+    #[test]
+    fn a_leader_counts_a_transaction_as_late_five_minutes_after_the_longest_timeout() {
+        let (mut test, mut partitions) = (TestLogs::new(), Partitions::default());
+        let token = test.open(0, config(&[]));
+        let (log, partition) = (&mut test.manager.logs_mut()[token], partitions.add(token));
+        partition.update(&test.shard.cx(), log, &state(&[1, 2], 1, 0));
+        for id in [7, 5] {
+            let builder = BatchBuilder::new(Offset(0), Compression::None);
+            let mut builder = builder.producer(ProducerId(id), ProducerEpoch(0), 0).transactional();
+            builder.append(&NewRecord::default());
+            let waiter = Waiter::Produce(Slot { request: Token::NONE, index: 0 });
+            let batch = (&builder.build(), MaxTimestamp::Keep);
+            partition.append(test.shard.now, log, batch, waiter, true).unwrap();
+            test.shard.now.wall_ms += 600_000;
+        }
+        for (leader, late) in [(1, 0), (1, 1), (2, 0)] {
+            partition.update(&test.shard.cx(), log, &state(&[1, 2], leader, leader - 1));
+            let mut report = DataReport::default();
+            describe_producers(&test.shard.cx(), log, partition, &mut report);
+            assert_eq!(
+                (report.replicas.producer_ids, report.replicas.late_transactions),
+                (2, late)
+            );
+            test.shard.now.wall_ms += 1;
         }
     }
 
@@ -150,7 +216,13 @@ mod tests {
         let mut census = Census::default();
         for _ in 0..2 {
             let (mut report, mut listed) = (DataReport::default(), Vec::new());
-            while !census.advance(test.manager.logs(), &mut partitions, &mut report, |_, _| ()) {
+            while !census.advance(
+                &test.shard.cx(),
+                test.manager.logs(),
+                &mut partitions,
+                &mut report,
+                |_, _| (),
+            ) {
                 listed.push(report.partitions.len());
             }
             assert_eq!((listed, report.partitions.len()), (vec![128, 256], 300));

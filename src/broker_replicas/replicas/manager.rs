@@ -255,10 +255,11 @@ impl ReplicaManager {
     /// Adds the next slice of replicas to a report. Returns true after the last.
     pub fn report(
         &mut self,
+        cx: &Context<'_>,
         report: &mut DataReport,
         count_traffic: impl FnMut(TopicId, TopicCounters),
     ) -> bool {
-        self.census.advance(self.storage.logs(), &mut self.partitions, report, count_traffic)
+        self.census.advance(cx, self.storage.logs(), &mut self.partitions, report, count_traffic)
     }
 
     /// Adds the replicas' measurements to `health`.

@@ -25,6 +25,7 @@ mod operations;
 mod partition;
 mod partitions;
 mod produce_purgatory;
+mod producer_limit;
 mod read;
 mod remote;
 mod share_feed;

@@ -7,10 +7,11 @@ use commitlog::{AppendError, EarlierBatch, LogState, ProducerError};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replication_rules::{Leader, is_kept_out};
-use shard_messages::{Appended, WriteMarker};
+use shard_messages::{AppendPartition, Appended, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
+use super::producer_limit::ProducerLimit;
 use super::validation::{ValidationCost, core_work};
 use crate::context::Context;
 use crate::logs::ManagedLog;
@@ -42,6 +43,7 @@ pub(super) struct Partition {
     skips_epoch_checks: bool,
     acks: Acks,
     pub(super) watch: Watch,
+    pub(super) producer_limit: ProducerLimit,
     activity: Activity,
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
@@ -67,6 +69,7 @@ pub(super) struct Activity {
     pub(super) replication_bytes_in: u64,
     pub(super) isr_shrinks: u64,
     pub(super) isr_expands: u64,
+    pub(super) producer_refusals: u64,
 }
 
 impl Default for Partition {
@@ -85,6 +88,7 @@ impl Default for Partition {
             skips_epoch_checks: false,
             acks: Acks::default(),
             watch: Watch::default(),
+            producer_limit: ProducerLimit::default(),
             validation_cost: ValidationCost::default(),
             activity: Activity::default(),
             work: Cell::new(0),
@@ -103,6 +107,7 @@ impl Partition {
     ) {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
+        self.producer_limit.set(cx.setup.config.simple.corelane_partition_max_producer_ids);
         log.set_replicated(state.replicas.len() > 1, state.leader_epoch);
         self.is_in_sync = state.isr.contains(&node);
         self.has_been_in_sync |= self.is_in_sync
@@ -387,10 +392,16 @@ impl Partition {
         log: &mut ManagedLog,
         (batch, max_timestamp): (&Batch, MaxTimestamp),
         waiter: Waiter,
-        needs_all: bool,
+        part: &AppendPartition,
     ) -> Option<Appended> {
+        let (needs_all, origin) = (part.needs_all, part.origin.as_deref());
         match log.check_producer(batch.header()) {
             Ok(None) => {
+                if let Err(message) = self.producer_limit.check(now.mono, log, batch, origin) {
+                    self.activity.producer_refusals += 1;
+                    // Every client retries this code, and knows that nothing was appended.
+                    return Some(Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message)));
+                }
                 let code =
                     self.append(now, log, (batch, max_timestamp), waiter, needs_all).err()?;
                 let message = (code == ErrorCode::RECORD_LIST_TOO_LARGE)
@@ -401,12 +412,7 @@ impl Partition {
             Err(error) => {
                 tracing::debug!(partition = %log.partition(), %error, "rejected producer batch");
                 let log_start_offset = log.log_start_offset();
-                let is_full = matches!(error, ProducerError::TooManyProducers { .. });
-                let message = is_full.then(|| error.to_string());
-                Some(Appended {
-                    log_start_offset,
-                    ..Appended::rejected(error_code(&error), message)
-                })
+                Some(Appended { log_start_offset, ..Appended::rejected(error_code(&error), None) })
             }
         }
     }
@@ -647,8 +653,6 @@ fn error_code(error: &ProducerError) -> ErrorCode {
         ProducerError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         ProducerError::InvalidEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
         ProducerError::InvalidTransactionState { .. } => ErrorCode::INVALID_TXN_STATE,
-        // Every client retries this code, and knows that nothing was appended.
-        ProducerError::TooManyProducers { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
     }
 }
 
@@ -659,7 +663,7 @@ mod tests {
     use records::{BatchBuilder, Compression, NewRecord};
 
     use super::*;
-    use crate::logs::testing::{TestLogs, config, state};
+    use crate::logs::testing::{TestLogs, append_request, config, state};
     use crate::logs::{LogUpdate, PartitionConfig};
 
     impl AckSink for Vec<(Waiter, Appended)> {
@@ -703,7 +707,8 @@ mod tests {
             let waiter = Waiter::Produce(Slot { request: Token::NONE, index });
             let (now, logs) = (self.logs.shard.now, self.logs.manager.logs_mut());
             logs.schedule_flush(self.token);
-            self.partition.append_from_client(now, &mut logs[self.token], batch, waiter, true)
+            let part = &append_request(0, bytes::Bytes::new()).partitions[0];
+            self.partition.append_from_client(now, &mut logs[self.token], batch, waiter, part)
         }
 
         /// The index and base offset of each completed append.

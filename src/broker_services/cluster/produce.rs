@@ -54,6 +54,7 @@ impl<const CHANNEL: usize> Item for Append<CHANNEL> {
             records: append.records.clone(),
             needs_all: true,
             transaction: None,
+            origin: None,
         });
         Request::Append(AppendRequest { partitions: partitions.collect() })
     }

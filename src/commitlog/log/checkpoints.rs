@@ -19,6 +19,7 @@ impl Log {
     }
 
     /// The number of producers, which determines the size of a checkpoint.
+    #[inline]
     pub fn producer_count(&self) -> usize {
         self.producers.count()
     }

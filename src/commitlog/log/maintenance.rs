@@ -180,12 +180,6 @@ impl Log {
     /// Expires idle producers. Call it every `producer.id.expiration.check.interval.ms`.
     pub fn expire_producers(&mut self, now: Now) {
         self.producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
-        if self.producers.is_full() {
-            tracing::warn!(
-                partition = %self.partition(),
-                "too many producer ids, refusing new ones; lower producer.id.expiration.ms"
-            );
-        }
     }
 
     pub(super) fn can_roll(&self) -> bool {

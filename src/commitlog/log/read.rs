@@ -283,6 +283,12 @@ impl Log {
         self.producers.state(id)
     }
 
+    /// When the producer of the oldest open transaction last wrote, in milliseconds since 1970.
+    /// After a recovery this is an upper bound.
+    pub fn oldest_transaction_written_ms(&self) -> Option<i64> {
+        self.producers.oldest_transaction_written_ms()
+    }
+
     /// The start of the first transaction that is open, or whose marker is at or above the high
     /// watermark `up_to`. Successive calls must not lower `up_to`.
     #[inline]

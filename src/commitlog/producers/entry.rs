@@ -55,12 +55,6 @@ pub enum ProducerError {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// The producer is unknown, and the log has no room for it before others expire.
-    #[error("the partition has reached its limit of {limit} unexpired producer ids")]
-    TooManyProducers {
-        /// How many a log admits.
-        limit: usize,
-    },
 }
 
 /// A producer's state with only its last batch, as in a snapshot or a DescribeProducers response.

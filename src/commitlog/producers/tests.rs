@@ -73,7 +73,6 @@ fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
         Err(ProducerError::OutOfOrderSequence { last, .. }) => format!("after {last}"),
         Err(ProducerError::InvalidEpoch { current, .. }) => format!("epoch {current}"),
         Err(ProducerError::InvalidTransactionState { .. }) => "transaction".to_owned(),
-        Err(ProducerError::TooManyProducers { .. }) => "full".to_owned(),
     }
 }
 
@@ -243,7 +242,7 @@ fn a_truncation_does_not_renew_the_producers_below_it() {
 }
 
 #[test]
-fn a_full_log_refuses_new_producers_and_a_replica_evicts_only_expired_ones() {
+fn a_replica_of_a_full_log_evicts_only_expired_producers() {
     let (limit, template) = (PRODUCERS_MAX as i64, header_of((0, 0), 0, 1));
     let header = |id, max_timestamp| {
         let (producer_id, base_offset) = (ProducerId(id), Offset(id));
@@ -254,15 +253,15 @@ fn a_full_log_refuses_new_producers_and_a_replica_evicts_only_expired_ones() {
         producers.replay(&header(id, 1_000), &Bytes::new());
     }
     let result = |producers: &Producers, id| verdict(producers.check(&header(id, 1_000)));
-    assert_eq!([result(&producers, 0), result(&producers, limit)], ["at 0", "full"]);
+    assert_eq!(result(&producers, 0), "at 0");
     // The leader expires these as they come. This replica does not.
-    for id in limit..=2 * limit {
+    for id in limit..=ENTRIES_MAX as i64 {
         producers.replay(&header(id, 5), &Bytes::new());
     }
     assert_eq!(producers.entries.len(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
     assert_eq!(producers.states().filter(|it| it.last_timestamp == 1_000).count(), PRODUCERS_MAX);
     producers.expire(2_000, 1_000);
-    assert_eq!(result(&producers, 2 * limit + 1), "new");
+    assert_eq!(producers.count(), BACKDATED_MAX);
 }
 
 #[test]

@@ -81,6 +81,10 @@ impl Transactions {
         self.open.len()
     }
 
+    pub(super) fn oldest_open(&self) -> Option<ProducerId> {
+        self.open.first().map(|(_, producer_id)| *producer_id)
+    }
+
     /// A snapshot held an open transaction.
     pub(super) fn restore(&mut self, begun: Offset, producer_id: ProducerId) {
         self.open.insert((begun, producer_id));

@@ -30,6 +30,7 @@ const DERIVED: &[(&str, &[&str])] = &[
     ("log_dirs", &["log.dirs", "log.dir"]),
     ("metadata_log_dir", &["metadata.log.dir"]),
     ("connection_limits", &["max.connections.per.ip.overrides"]),
+    ("listen_backlog", &["socket.listen.backlog.size"]),
     ("is_cordoned", &["cordoned.log.dirs"]),
     ("selects_replicas_by_rack", &["replica.selector.class"]),
     ("remote_log_storage_system_enable", &["remote.log.metadata.manager.impl.prefix"]),

@@ -7,6 +7,7 @@ mod groups;
 mod kafka;
 mod moves;
 mod outlook;
+mod producers;
 mod quotas;
 mod share;
 mod tiering;
@@ -44,6 +45,7 @@ pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> S
     kafka::write(&mut out, sample, history, process);
     quotas::write(&mut out, sample);
     corelane::write(&mut out, sample, history, process);
+    producers::write(&mut out, sample);
     outlook::write(&mut out, sample, process);
     out.finish()
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use network::{Counter, RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
-use shard_messages::{AppendPartition, AppendRequest, Appended, Transaction};
+use shard_messages::{AppendPartition, AppendRequest, Appended, ProducerOrigin, Transaction};
 use telemetry::TopicCounters;
 
 use super::Api;
@@ -115,7 +115,8 @@ impl PendingProduce {
                     }
                     let (records, transaction) =
                         (records_of(records, version)?, transaction.clone());
-                    Ok((owner, AppendPartition { key, records, needs_all, transaction }))
+                    let origin = starts_sequence(&records).then(|| origin(exchange));
+                    Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take());
             }
@@ -194,6 +195,22 @@ fn find_topic(
         TOPIC_ID_FIRST_VERSION.. => exchange.caches.routes.get_mut().by_id(&exchange.cx, id),
         _ => exchange.caches.routes.get_mut().by_name(&exchange.cx, name),
     }
+}
+
+#[inline(always)]
+fn starts_sequence(records: &[u8]) -> bool {
+    let header = records.first_chunk().map(BatchHeader::read);
+    header.is_some_and(|it| it.base_sequence == 0 && it.has_producer_id())
+}
+
+#[cold]
+fn origin(exchange: &Exchange<'_>) -> Box<ProducerOrigin> {
+    let client = &exchange.request().client;
+    Box::new(ProducerOrigin {
+        principal: client.principal.clone(),
+        client_id: client.id.clone().unwrap_or_default(),
+        host: client.address.ip().to_canonical(),
+    })
 }
 
 #[cold]

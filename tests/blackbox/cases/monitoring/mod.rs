@@ -6,6 +6,7 @@ mod cluster_view;
 mod console;
 mod listener;
 mod outlook;
+mod producer_ids;
 mod prometheus;
 mod recorder;
 mod stages;

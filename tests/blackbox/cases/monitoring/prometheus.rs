@@ -5,17 +5,20 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use blackbox::wire::Batch;
-use blackbox::{Running, await_that, free_port};
+use blackbox::{Broker, Running, await_that, corelane, free_port};
+use client::{Client, ClientSettings};
 use protocol::ErrorCode;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HOSTILE, Monitored, TOPIC, is_kafka, json};
+use super::{HOSTILE, Monitored, TOPIC, get, is_kafka, json};
 
 /// These nodes have no TLS listener, so `outlook` looks for the metrics with this prefix.
 pub(super) const TLS_PREFIX: &str = "corelane_tls_";
 /// It has a series only while a broker is unhealthy, so `demotion` looks for it.
 const UNHEALTHY: &str = "corelane_broker_unhealthy";
+/// These metrics have series only while a quota is in use.
+const QUOTA_SUFFIX: &str = "_throttle_time";
 
 #[test]
 fn the_rules_are_valid_and_pass_their_tests() {
@@ -23,6 +26,31 @@ fn the_rules_are_valid_and_pass_their_tests() {
         let mut promtool = Command::new("promtool");
         promtool.args(line.split(' ')).current_dir(deploy("prometheus"));
         Running::start(&mut promtool).finish().ok();
+    }
+}
+
+#[test]
+fn a_client_with_quotas_has_the_series_of_their_alert() {
+    if is_kafka() {
+        return;
+    }
+    let port = free_port();
+    let broker = Broker::start(&[("corelane.admin.listener", &format!("127.0.0.1:{port}"))]);
+    broker.client().create_topic(TOPIC, 1, &[]);
+    let mut command = Command::new(corelane());
+    command.args(["quota", "create", "--client-id", "app", "-b", &broker.address()]);
+    command.args(["producer_byte_rate=99999", "consumer_byte_rate=99999", "request_percentage=99"]);
+    Running::start(&mut command).finish().ok();
+    let settings = ClientSettings::default().with_default_client_id("app");
+    let mut client = Client::open(&broker.address(), &settings).expect("the broker accepts");
+    for metric in metrics_in(&read("prometheus/alerts.yml")).filter(|it| it.ends_with(QUOTA_SUFFIX))
+    {
+        let is_series = |it: &str| it.starts_with(metric) && it.contains("client_id=\"app\"");
+        await_that(metric, || {
+            let offset = client.produce(TOPIC, 0, Batch::default().encode().into());
+            offset.and_then(|offset| client.fetch(TOPIC, 0, offset)).is_ok()
+                && get(port, "/metrics").is_some_and(|(_, text)| text.lines().any(is_series))
+        });
     }
 }
 
@@ -52,7 +80,9 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         });
     }
     let alerts = read("prometheus/alerts.yml");
-    for metric in metrics_in(&alerts).filter(|it| !it.starts_with(TLS_PREFIX) && *it != UNHEALTHY) {
+    let is_conditional =
+        |it: &str| it.starts_with(TLS_PREFIX) || it == UNHEALTHY || it.ends_with(QUOTA_SUFFIX);
+    for metric in metrics_in(&alerts).filter(|it| !is_conditional(it)) {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
     assert_eq!(nodes.producer.read_all(TOPIC, 0).len(), 10 * batches);
