@@ -97,6 +97,11 @@ impl ClientSettings {
         Self { utf8_login: utf8.sasl.map(login), ..self }
     }
 
+    /// The trust and key stores, if the protocol has TLS.
+    pub fn tls(&self) -> Option<Arc<ClientConfig>> {
+        self.tls.clone()
+    }
+
     pub(crate) fn sasl(&self) -> Option<&dyn ClientMechanism> {
         self.sasl.as_deref()
     }

@@ -1,5 +1,6 @@
 //! `corelane cluster`.
 
+mod bug_report;
 mod clients;
 mod config;
 mod decommission;
@@ -43,6 +44,12 @@ pub(crate) enum Action {
     #[command(after_help = "Exit status: 0 if healthy, 3 if degraded, 4 if a partition or the \
         quorum is unavailable, 1 if the cluster cannot be examined.")]
     Status,
+    /// Saves recordings, metrics, health and configs for a bug report, without secrets.
+    #[command(
+        after_help = "Exit status: 0 if the report is complete, 3 if parts are missing, 1 if \
+        nothing could be saved."
+    )]
+    Report(bug_report::BugReport),
     /// Shows or changes the configs of all brokers, one broker or a group.
     Config(config::Config),
     /// Shows what each client has recently asked of the brokers, the busiest first.
@@ -77,6 +84,7 @@ impl Action {
     pub(crate) fn run(&self, session: &mut Session) -> Result<Report> {
         match self {
             Self::Status => status::run(session),
+            Self::Report(action) => action.run(session),
             Self::Config(action) => action.run(session),
             Self::Clients(action) => action.run(session),
             Self::Elect(action) => action.run(session),

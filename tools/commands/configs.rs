@@ -211,7 +211,7 @@ fn own_source(resource: ConfigResource<'_>) -> &'static str {
     }
 }
 
-fn source(config: &Config) -> &'static str {
+pub(crate) fn source(config: &Config) -> &'static str {
     SOURCES.get(config.config_source as usize).unwrap_or(&SOURCES[0])
 }
 

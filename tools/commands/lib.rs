@@ -4,10 +4,11 @@
 //! Each command has a module with its arguments. `report` renders one result as tables or JSON, and
 //! `plan` confirms changes. Depends on `client` for connections, routing and retries, and on
 //! `cluster_query` and `cluster_state` for the queries and the rules of health and lag that the
-//! console shares. It uses only the Kafka protocol, never a node's files or admin listener. Only
-//! `topic restore` also reads a properties file and uses the object store, and `cluster safe-stop`
-//! can take the credentials of a node on this host. `check` applies a node's startup rules, from
-//! `config`, `acl`, `login`, `tls` and `remote_store`, to the configs that it reads.
+//! console shares. It uses only the Kafka protocol, never a node's files. Only `cluster report`
+//! also reads metrics from admin listeners. `topic restore` also reads a properties file and uses
+//! the object store, and `cluster safe-stop` can take the credentials of a node on this host.
+//! `check` applies a node's startup rules, from `config`, `acl`, `login`, `tls` and `remote_store`,
+//! to the configs that it reads.
 #![allow(clippy::disallowed_methods, reason = "commands read clocks and files, and wait")]
 
 mod acl;

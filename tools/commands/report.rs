@@ -99,7 +99,7 @@ impl Report {
         sections.join("\n")
     }
 
-    fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         let fields = self.fields.iter().map(|(key, value)| format!("\"{key}\":{value}"));
         let members = Vec::from_iter(fields.chain(self.tables.iter().map(Table::json)));
         format!("{{{}}}\n", members.join(","))

@@ -1,6 +1,7 @@
 //! The admin listener, with Prometheus and a browser as its clients. These tests need Corelane.
 
 mod blocked;
+mod bug_report;
 mod clients;
 mod cluster_view;
 mod console;
