@@ -95,6 +95,12 @@ impl Channel {
         }
     }
 
+    /// The same with the spare connections of a shard that sends for all of a node's `shards`.
+    fn connections_with_spares(self, shards: u16) -> u8 {
+        let shares = if matches!(self, Self::Markers | Self::Verification) { shards } else { 1 };
+        self.connections_max().saturating_mul(u8::try_from(shares).unwrap_or(u8::MAX))
+    }
+
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
@@ -178,7 +184,13 @@ impl InterBrokerClient {
 
     /// Whether a request would be sent without queueing behind another.
     pub fn has_idle_connection(&self, channel: Channel, broker: NodeId) -> bool {
-        self.idle_connection(channel, broker).is_some()
+        self.idle_connection(channel, broker, channel.connections_max()).is_some()
+    }
+
+    /// The same if the request may use a spare connection.
+    pub fn has_spare_connection(&self, cx: &Context<'_>, channel: Channel, broker: NodeId) -> bool {
+        let count = channel.connections_with_spares(cx.setup.data_shards);
+        self.idle_connection(channel, broker, count).is_some()
     }
 
     /// Sends a request in the highest version that both brokers support.
@@ -203,7 +215,8 @@ impl InterBrokerClient {
         timeout: Duration,
     ) -> RequestId {
         let first = Connection { channel, broker, index: 0 };
-        let connection = self.idle_connection(channel, broker).unwrap_or(first);
+        let count = channel.connections_with_spares(cx.setup.data_shards);
+        let connection = self.idle_connection(channel, broker, count).unwrap_or(first);
         self.update_address(cx, connection);
         if let Some(view) = cx.view {
             self.peers.set_identity(BrokerIdentity {
@@ -383,9 +396,8 @@ impl InterBrokerClient {
         self.peers.on_time(cx.now.mono, cx.effects);
     }
 
-    fn idle_connection(&self, channel: Channel, broker: NodeId) -> Option<Connection> {
-        let mut all =
-            (0..channel.connections_max()).map(|index| Connection { channel, broker, index });
+    fn idle_connection(&self, channel: Channel, broker: NodeId, count: u8) -> Option<Connection> {
+        let mut all = (0..count).map(|index| Connection { channel, broker, index });
         all.find(|connection| self.peers.pending(*connection) == 0)
     }
 }

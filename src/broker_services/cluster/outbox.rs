@@ -22,6 +22,9 @@ pub(crate) const LOCAL_REQUESTS_MAX: Tunable = Tunable::new("local requests", 1,
 /// This timeout is longer than the receiver's own deadline, so that a retry rarely overlaps the
 /// first attempt.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
+/// A relay uses a spare connection once all its requests to a broker are this old. They may be
+/// waiting for one slow partition, which must not delay the whole node's other items.
+const SPARE_DELAY: Duration = Duration::from_millis(10);
 
 /// Where the leader of a partition is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +69,11 @@ pub trait Item: Sized {
         REQUEST_TIMEOUT
     }
 
+    /// Whether this shard sends the whole node's items to a broker.
+    fn is_relay(_: &Context<'_>, _: NodeId) -> bool {
+        false
+    }
+
     /// Takes the items for one request from a queue: at least the first, and about `items_max`.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination, items_max: usize) -> Vec<Self> {
         queue.drain(..queue.len().min(items_max)).collect()
@@ -96,6 +104,10 @@ pub struct Outbox<T> {
     local: Map<Token, LocalBatch<T>>,
     local_counts: Map<ShardId, usize>,
     next_sequence: u32,
+    /// When each broker got its latest request.
+    sent_at: Map<NodeId, Instant>,
+    /// When the first queue may use a spare connection.
+    flush_at: Option<Instant>,
     /// No local batch is overdue before this time.
     check_at: Instant,
     /// Whether an item was queued or capacity was freed since the last flush.
@@ -110,6 +122,8 @@ impl<T> Default for Outbox<T> {
             local: Map::default(),
             local_counts: Map::default(),
             next_sequence: 0,
+            sent_at: Map::default(),
+            flush_at: None,
             check_at: Instant::FAR_FUTURE,
             needs_flush: false,
         }
@@ -161,6 +175,7 @@ impl<T: Item> Outbox<T> {
             }
             !queue.is_empty()
         });
+        self.flush_at = queues.keys().filter_map(|it| self.spare_at(cx, client, *it)).min();
         self.queues = queues;
     }
 
@@ -192,12 +207,16 @@ impl<T: Item> Outbox<T> {
 
     #[inline]
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if self.needs_flush { Some(now) } else { (!self.local.is_empty()).then_some(self.check_at) }
+        if self.needs_flush {
+            return Some(now);
+        }
+        Instant::earliest([self.flush_at, (!self.local.is_empty()).then_some(self.check_at)])
     }
 
     /// Asks shards to reply to overdue requests. The items stay in flight until the reply, so a
     /// retry within the node never overlaps the first attempt.
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.needs_flush |= self.flush_at.is_some_and(|at| at <= cx.now.mono);
         if cx.now.mono < self.check_at {
             return;
         }
@@ -221,8 +240,24 @@ impl<T: Item> Outbox<T> {
             Destination::Shard(shard) => {
                 self.local_counts.get(&shard) < Some(&LOCAL_REQUESTS_MAX.count(cx.setup.tuning))
             }
-            Destination::Broker(broker) => client.has_idle_connection(T::CHANNEL, broker),
+            Destination::Broker(broker) => {
+                client.has_idle_connection(T::CHANNEL, broker)
+                    || self.spare_at(cx, client, destination).is_some_and(|at| at <= cx.now.mono)
+            }
         }
+    }
+
+    /// From when the next request may use a spare connection, if there is one.
+    fn spare_at(
+        &self,
+        cx: &Context<'_>,
+        client: &InterBrokerClient,
+        destination: Destination,
+    ) -> Option<Instant> {
+        let Destination::Broker(broker) = destination else { return None };
+        let has_spare =
+            T::is_relay(cx, broker) && client.has_spare_connection(cx, T::CHANNEL, broker);
+        self.sent_at.get(&broker).filter(|_| has_spare).map(|at| *at + SPARE_DELAY)
     }
 
     fn send(
@@ -247,6 +282,7 @@ impl<T: Item> Outbox<T> {
                 let request = T::remote_request(&mut items);
                 let id = client.send_boxed(cx, T::CHANNEL, broker, request, timeout);
                 self.remote.insert(id, items);
+                self.sent_at.insert(broker, cx.now.mono);
             }
         }
     }

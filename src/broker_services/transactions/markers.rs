@@ -13,7 +13,7 @@ use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{CompactSort, Duration, Instant, Map, ShardId, Timers, Token, TopicPartition};
+use base::{CompactSort, Duration, Instant, Map, NodeId, ShardId, Timers, Token, TopicPartition};
 use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use io_api::Tunable;
@@ -283,6 +283,10 @@ impl Item for RoutedMarker {
 
     fn receiver(&self) -> ReplyReceiver {
         ReplyReceiver::Markers
+    }
+
+    fn is_relay(cx: &Context<'_>, broker: NodeId) -> bool {
+        relay_of(cx, Self::CHANNEL, broker) == cx.setup.shard
     }
 
     /// Results are keyed by producer id, and a relay may still have an unloaded coordinator's

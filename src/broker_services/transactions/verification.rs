@@ -9,7 +9,8 @@ use std::any::Any;
 use std::collections::VecDeque;
 
 use base::{
-    CompactSort, Duration, Instant, PartitionIndex, ShardId, SortedMap, Token, TopicPartition,
+    CompactSort, Duration, Instant, NodeId, PartitionIndex, ShardId, SortedMap, Token,
+    TopicPartition,
 };
 use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient};
@@ -24,7 +25,7 @@ use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, PartitionKey, ReplyReceiver, Request};
 use txn::{AddPartitions, Producer, TRANSACTION_STATE_TOPIC, TransactionVersion};
 
-use super::relay::Relays;
+use super::relay::{Relays, relay_of};
 use crate::cluster::{Destination, Item, Outbox, Route};
 
 /// Unsent verifications are limited per destination, so that an unresponsive broker does not affect
@@ -198,6 +199,10 @@ impl Item for Pending {
 
     fn receiver(&self) -> ReplyReceiver {
         ReplyReceiver::Verification
+    }
+
+    fn is_relay(cx: &Context<'_>, broker: NodeId) -> bool {
+        relay_of(cx, Self::CHANNEL, broker) == cx.setup.shard
     }
 
     /// Results are keyed by transactional id, so a batch has one producer and mode for each id.

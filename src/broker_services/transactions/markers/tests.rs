@@ -337,3 +337,24 @@ fn a_silent_or_full_relay_is_bypassed_until_it_returns_results() {
         assert!(shard.turn().is_empty());
     }
 }
+
+#[test]
+fn a_relay_passes_stuck_requests_on_as_many_connections_as_all_shards_would_have() {
+    let [mut shard, mut relay] = with_relay();
+    relay.saturate();
+    for producer in 4..16 {
+        shard.write(producer, &[0]);
+        shard.pass_to(&mut relay);
+        assert!(relay.turn().is_empty());
+        assert_eq!(relay.await_timer(), Duration::from_millis(10));
+        assert_eq!(content(&relay.turn()[0]), [(producer.into(), vec![0])]);
+    }
+    // A shard that bypasses its relay has no spare connections.
+    shard.fixture.advance(SILENCE_MAX);
+    assert_eq!(shard.saturate().len(), 4);
+    for mut harness in [shard, relay] {
+        harness.write(16, &[0]);
+        assert!(harness.turn().is_empty());
+        assert_eq!(harness.channel.next_timer(Instant::ZERO), None);
+    }
+}

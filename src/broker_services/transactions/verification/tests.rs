@@ -222,3 +222,16 @@ fn the_verifications_of_several_shards_share_an_entry() {
     relay.pass_to(&mut shard);
     assert_eq!((shard.results(), shard.channel.pending()), (vec![UNAVAILABLE], 0));
 }
+
+#[test]
+fn a_producer_that_waits_for_its_markers_does_not_block_the_relay() {
+    let mut relay = Harness::new(&[3]).on_shard(1);
+    for partition in 0..4 {
+        relay.submit("a", 0, partition);
+        assert_eq!(relay.turn().len(), 1);
+    }
+    relay.submit("b", 0, 0);
+    assert!(relay.turn().is_empty());
+    relay.fixture.advance(Duration::from_millis(10));
+    assert_eq!(content(&relay.turn()[0]), ["b 0 [0]"]);
+}
