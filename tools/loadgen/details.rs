@@ -34,6 +34,8 @@ pub struct Details {
     pub read_on_ms: Option<f64>,
     /// The time over which the achieved rate is averaged.
     pub seconds: Option<f64>,
+    /// The part of it after the schedule in which the last batches could linger, from 0 to 1.
+    pub lingering: f64,
     /// The error that ended the step. The results cover the time before it.
     pub failure: Option<String>,
     /// Transactions that were not committed when the clients stopped waiting.
@@ -136,6 +138,7 @@ impl Details {
         combine(&mut self.overrun_max_ms, &other.overrun_max_ms, |a, b| a.max(*b));
         combine(&mut self.read_on_ms, &other.read_on_ms, |a, b| a.min(*b));
         combine(&mut self.seconds, &other.seconds, |a, b| a.max(*b));
+        self.lingering = self.lingering.max(other.lingering);
         combine(&mut self.failure, &other.failure, |first, _| first);
         self.open_transactions = self.open_transactions.saturating_add(other.open_transactions);
         self.throttled_responses =

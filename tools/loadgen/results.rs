@@ -135,6 +135,10 @@ impl Step {
         let elapsed = measured.end.max(tally.last_acknowledged).saturating_sub(measured.start);
         let seconds = elapsed.as_secs_f64().max(1e-3);
         let records_per_second = tally.delivered as f64 / seconds;
+        let linger = Duration::from_millis(workload.linger_ms.into());
+        let lingering =
+            tally.last_acknowledged.saturating_sub(measured.end).min(linger).as_secs_f64()
+                / seconds;
         let consumed = (workload.consumers > 0).then(|| tally.end_to_end.count());
         let with_abandoned = |mut latencies: Latencies| {
             latencies.merge(&tally.abandoned);
@@ -153,7 +157,7 @@ impl Step {
             produce: with_abandoned(tally.produce),
             end_to_end: consumed.and(with_abandoned(tally.end_to_end)),
             timeline,
-            details: Details { seconds: Some(seconds), ..details },
+            details: Details { seconds: Some(seconds), lingering, ..details },
         }
     }
 
@@ -276,7 +280,8 @@ impl Step {
 
     pub(crate) fn missed_its_rate(&self) -> bool {
         let rate = self.target_rate.0.filter(|_| !self.details.is_share);
-        rate.is_some_and(|rate| self.records_per_second < rate as f64 * SUSTAINED)
+        let part = SUSTAINED * (1.0 - self.details.lingering);
+        rate.is_some_and(|rate| self.records_per_second < rate as f64 * part)
     }
 
     pub(crate) fn client_ran_late(&self) -> bool {
@@ -421,6 +426,18 @@ mod tests {
         let measured = Duration::ZERO..Duration::from_secs(10);
         let step = Step::new(&workload, Rate(Some(100)), tally, measured, Vec::new(), details);
         assert_eq!(step.check_sustained(&workload), Err("a backlog of 8,000 ms remained".into()));
+    }
+
+    #[test]
+    fn the_linger_of_the_last_batch_does_not_miss_the_rate() {
+        for (linger_ms, is_missed) in [(1_000, false), (100, true)] {
+            let workload = Workload { linger_ms, ..Workload::default() };
+            let [end, last_acknowledged] = [2, 3].map(Duration::from_secs);
+            let tally = Tally { delivered: 200, last_acknowledged, ..Tally::default() };
+            let (start, timeline, details) = Default::default();
+            let step = Step::new(&workload, Rate(Some(100)), tally, start..end, timeline, details);
+            assert_eq!(step.missed_its_rate(), is_missed);
+        }
     }
 
     #[test]
