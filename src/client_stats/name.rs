@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use base::{Principal, Set};
 
-const PRINCIPAL_BYTES_MAX: usize = 192;
-const CLIENT_ID_BYTES_MAX: usize = 128;
-const SOFTWARE_BYTES_MAX: usize = 64;
+const PRINCIPAL_BYTES_MAX: usize = 144;
+const CLIENT_ID_BYTES_MAX: usize = 112;
+const SOFTWARE_BYTES_MAX: usize = 48;
 /// A shorter run of hexadecimal digits may be a word, such as `db2` or `e2e`.
 const HEX_DIGITS_MIN: usize = 8;
 const UUID_SHAPE: &[u8] = b"00000000-0000-0000-0000-000000000000";

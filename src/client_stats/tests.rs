@@ -74,7 +74,7 @@ fn ids_that_differ_only_by_numbers_have_one_pattern() {
         assert_eq!(pattern(id), expected);
     }
     let long = name(&"é".repeat(9_000), &"é".repeat(9_000), 1);
-    assert_eq!([long.principal, long.client_id, long.pattern].map(|it| it.len()), [192, 127, 127]);
+    assert_eq!([long.principal, long.client_id, long.pattern].map(|it| it.len()), [144, 111, 111]);
 }
 
 #[test]
@@ -159,7 +159,8 @@ fn sixty_three_shards_and_their_table_take_less_than_30_mb() {
     }
     let bytes =
         table.bytes(name_bytes, software_bytes) + 63 * shard.bytes(name_bytes, software_bytes);
-    assert!(bytes < 30_000_000, "{bytes}");
+    // The rest is for the recent usage in the meters of quotas.
+    assert!(bytes < 27_000_000, "{bytes}");
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn a_survey_finds_the_throttled_among_many_and_forgets_the_idle() {
         format!("{}{}+{}", String::from_iter(first), survey.listed[0].len(), survey.omitted)
     };
     assert_eq!(survey(&quotas, 40_000), "greedy 11/1 100s, steady 1000/1000000 0s, 100+4902");
-    assert_eq!(survey(&quotas, 100_000), "greedy 0/1 40s, 1+0");
+    assert_eq!(survey(&quotas, 100_000), "greedy 0/1 50s, 1+0");
     quotas.update(&table("producer_byte_rate", &rules[2..]));
     assert_eq!(survey(&quotas, 100_000), "0+0");
 }
