@@ -173,7 +173,6 @@ simple_settings! {
     max_request_partition_size_limit: i32 = "max.request.partition.size.limit",
     queued_max_request_bytes: i64 = "queued.max.request.bytes",
     socket_request_max_bytes: i32 = "socket.request.max.bytes",
-    socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
     socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
     socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
     connections_max_idle_ms: i64 = "connections.max.idle.ms",
@@ -355,6 +354,7 @@ const OTHER_KEYS: &[&str] = &[
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "replica.selector.class",
     "security.inter.broker.protocol",
+    "socket.listen.backlog.size",
 ];
 
 /// Keys that are dynamic in Kafka, but are read only at startup here.
@@ -490,10 +490,8 @@ impl BrokerConfig {
     /// The length of each listen queue. Kafka's default of 50 applies only if it is set, because
     /// each connection beyond the queue waits a second or more for a retransmission.
     pub fn listen_backlog(&self) -> i32 {
-        match self.is_set("socket.listen.backlog.size") {
-            true => self.simple.socket_listen_backlog_size,
-            false => DEFAULT_LISTEN_BACKLOG,
-        }
+        const KEY: &str = "socket.listen.backlog.size";
+        if self.is_set(KEY) { self.settings.integer(KEY) as i32 } else { DEFAULT_LISTEN_BACKLOG }
     }
 
     /// `listener.name.LISTENER.KEY`, or else `KEY`, as it was written. Defaults do not apply.

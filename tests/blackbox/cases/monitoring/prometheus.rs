@@ -80,8 +80,6 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         });
     }
     let alerts = read("prometheus/alerts.yml");
-    let is_conditional =
-        |it: &str| it.starts_with(TLS_PREFIX) || it == UNHEALTHY || it.ends_with(QUOTA_SUFFIX);
     for metric in metrics_in(&alerts).filter(|it| !is_conditional(it)) {
         await_that(&format!("{metric} exists"), || !prometheus.values(metric).is_empty());
     }
@@ -126,6 +124,10 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     for alert in [format!("NodeDown', {instance}"), "UnderReplicatedPartitions'".to_owned()] {
         prometheus.awaits(&format!("ALERTS{{alertstate='firing', alertname='Corelane{alert}}}"), 1);
     }
+}
+
+fn is_conditional(metric: &str) -> bool {
+    metric.starts_with(TLS_PREFIX) || metric == UNHEALTHY || metric.ends_with(QUOTA_SUFFIX)
 }
 
 struct Prometheus {
