@@ -81,8 +81,8 @@ fn sync() -> Event {
     Event::DiskWait { directory: "d".into(), operation: DiskOperation::Sync }
 }
 
-#[test]
-fn every_event_keeps_its_bytes() {
+/// Each with its bytes after those before it.
+fn events() -> [(Event, &'static [u8]); 13] {
     let (partition, client) = (|| Partition { topic: "t".into(), index: 1 }, || client("t"));
     let stages = Stages {
         queue: 1,
@@ -114,7 +114,7 @@ fn every_event_keeps_its_bytes() {
         connections_per_second: 6,
         clients,
     };
-    let cases: [(Event, &[u8]); 13] = [
+    [
         (
             Event::Throttle { client: client(), quota: "t".into() },
             b"\x06\0\x02t\x02\x02u\x04\x0e1.2.3.4\0",
@@ -137,9 +137,13 @@ fn every_event_keeps_its_bytes() {
         (Event::ShardMove { partition: partition(), from: 2, to: 3 }, &[20, 0, 2, 4, 6]),
         (Event::Started, &[22]),
         (Event::Stopping, &[24]),
-    ];
+    ]
+}
+
+#[test]
+fn every_event_keeps_its_bytes() {
     let (mut entries, mut bytes) = (Vec::new(), vec![26]);
-    for (start_ms, (event, encoded)) in (1..).zip(cases) {
+    for (start_ms, (event, encoded)) in (1..).zip(events()) {
         entries.push(Entry { start_ms, duration_ms: 2, count: 3, event });
         bytes.extend([2, 4, 6].iter().chain(encoded));
     }

@@ -151,10 +151,13 @@ impl TestShard {
         completions
     }
 
-    /// The next reply, with the number of its [`requester`].
+    /// The next reply, with the number of its [`requester`]. Provisional times are skipped.
     pub fn reply(&mut self) -> Option<(u64, Reply)> {
-        self.mail.next_local().map(|message| match message {
-            Message::Reply { id, body } => (id.to_bits(), body),
+        std::iter::from_fn(|| self.mail.next_local()).find_map(|message| match message {
+            Message::Reply {
+                body: Reply::Progress(shard_messages::Progress::Append(_)), ..
+            } => None,
+            Message::Reply { id, body } => Some((id.to_bits(), body)),
             other => panic!("{other:?}"),
         })
     }

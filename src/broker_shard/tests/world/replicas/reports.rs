@@ -97,6 +97,7 @@ fn a_paused_follower_is_named_in_the_replication_stage() {
 fn a_follower_that_leaves_the_isr_is_named() {
     let (mut world, leader) = Brokers::reporting();
     let (follower, socket) = ((leader + 1) % NODES, world.fake.connect(leader, PORT));
+    world.pause(NOISE);
     world.fake.pause(follower, 2 * DELAY);
     let request = client::produce("t", 0, crate::batch(&["slow"]));
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, ..request };
@@ -104,7 +105,7 @@ fn a_follower_that_leaves_the_isr_is_named() {
     world.pause(DELAY);
     world.crash(follower);
     let report = world.report(leader);
-    let request = report.slow_requests()[0];
+    let request = report.slow_requests().into_iter().find(|it| it.api == "Produce").unwrap();
     assert_eq!((request.error, request.follower), (ErrorCode::NONE, Some(NodeId(id_of(follower)))));
 }
 
