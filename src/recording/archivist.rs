@@ -12,6 +12,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BLOCK_TIME: Duration = Duration::from_secs(60);
 /// After a pause of the node, its other threads get this long to add their stalls.
 const RESUME_TIME: Duration = Duration::from_millis(50);
+/// An idle node still syncs its metadata log. On a slow volume, that must not cause more writes.
+const IDLE_SLOW_MS_MIN: u32 = 100;
 
 /// The only writer of a recorder's blocks.
 #[derive(Debug)]
@@ -65,8 +67,11 @@ impl Archivist {
         (self.due_at, self.is_postponed) = (now.mono + INTERVAL, false);
         let mut new = self.recorder.take_entries();
         drop_paused_disk_waits(&mut new);
-        let is_slow = new.iter().any(|it| matches!(it.event, Event::Request(_)));
         self.loads.update(now.mono, self.recorder.take_loads());
+        if self.loads.is_idle() {
+            new.retain(matters_when_idle);
+        }
+        let is_slow = new.iter().any(|it| matches!(it.event, Event::Request(_)));
         new.extend(self.loads.sample(now.mono, self.data_shards, is_slow));
         if new.is_empty() {
             return;
@@ -88,6 +93,14 @@ impl Archivist {
         }
         self.recorder.publish(Block::new(self.number, &self.entries, &bytes));
     }
+}
+
+fn matters_when_idle(entry: &Entry) -> bool {
+    let is_internal = match &entry.event {
+        Event::Request(request) => request.is_from_node,
+        event => matches!(event, Event::Stall { .. } | Event::DiskWait { .. }),
+    };
+    !is_internal || entry.duration_ms >= IDLE_SLOW_MS_MIN
 }
 
 /// A call seems slow if the node was paused during it.

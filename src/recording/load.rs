@@ -61,6 +61,11 @@ impl LoadSampler {
         self.loads.clients.extend(new.clients);
     }
 
+    /// Whether no shard has clients or work.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.loads.clients.is_empty() && self.loads.busy.values().all(|it| it.percent <= 1)
+    }
+
     /// The entry for this second, if it deserves one.
     pub(crate) fn sample(&mut self, now: Instant, shards: u16, is_slow: bool) -> Option<Entry> {
         let Loads { busy, clients } = &self.loads;

@@ -18,7 +18,9 @@ impl Node {
         Self { archivist: Archivist::new(recorder.clone(), SHARDS), recorder, now: Instant::ZERO }
     }
 
+    /// The node has clients meanwhile.
     fn add(&self, ms: u32, event: Event) {
+        self.recorder.set_clients(ShardId(0), ClientLoad { end: self.now, ..Default::default() });
         self.recorder.add(Entry::new(self.now, base::millis(ms), event));
     }
 
@@ -190,6 +192,16 @@ fn a_pause_is_one_entry_and_no_slow_disk() {
     node.add(790, sync());
     node.pass(1);
     assert_eq!(node.durations(), [962, 800, 790]);
+}
+
+#[test]
+fn an_idle_node_records_only_long_waits() {
+    let mut node = Node::new();
+    for ms in [99, 100] {
+        node.recorder.add(Entry::new(node.now, base::millis(ms), sync()));
+        node.pass(1);
+    }
+    assert_eq!(node.durations(), [100]);
 }
 
 #[test]
