@@ -46,7 +46,7 @@ impl BugReport {
             save_clients(session, &mut bundle)?;
             self.save_recordings(session, &mut bundle)?;
             save_topics(session, &mut bundle)?;
-            addresses = nodes::addresses(session);
+            addresses = nodes::addresses(session, &mut bundle);
         }
         nodes::save(&addresses, session.settings(), &scraper, &mut bundle)?;
         bundle.finish(now_ms)

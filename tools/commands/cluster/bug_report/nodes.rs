@@ -20,10 +20,10 @@ const NODES_AT_ONCE: usize = 16;
 pub(super) type Addresses = SortedMap<i32, String>;
 
 /// The voters and the brokers, including fenced ones, which may still respond.
-pub(super) fn addresses(session: &mut Session) -> Addresses {
+pub(super) fn addresses(session: &mut Session, bundle: &mut Bundle) -> Addresses {
     let mut addresses = Addresses::new();
-    // If this fails, `quorum.json` is listed as missing.
-    for node in Quorum::describe(session).into_iter().flat_map(|it| it.nodes) {
+    let quorum = Quorum::describe(session).map_err(|it| it.hint("see --admin-url"));
+    for node in bundle.accept("dedicated controllers", quorum).into_iter().flat_map(|it| it.nodes) {
         let address = node.listeners.first().map(|it| join_address(&it.host, it.port.into()));
         addresses.extend(address.map(|address| (node.node_id, address)));
     }
