@@ -3,7 +3,7 @@
 use recording::{BusyClient, DiskOperation, Entry, Event, Load, Recording, StallKind};
 
 use crate::model::Cause;
-use crate::timeline::{RESOLUTION_MS, Timeline, covers, overlap_ms};
+use crate::timeline::{RESOLUTION_MS, Timeline, covered_ms, covers, overlap_ms};
 use crate::wording::{self, time};
 
 /// A shard that is this busy is saturated.
@@ -75,10 +75,11 @@ impl<'a> Node<'a> {
         format!("{role} {}", self.id())
     }
 
-    /// The cause of a stall that went on during most of the wait.
+    /// The cause of the stalls that went on during most of the wait.
     pub(crate) fn stall(&self, wait: &Entry, shards: Shards) -> Option<Condition> {
-        let stalls = self.stalls.near(wait, 0).filter(|it| self.affects(it, shards));
-        self.cause_of(stalls.filter(|it| covers(it, wait)).max_by_key(|it| it.duration_ms)?)
+        let stalls = || self.stalls.near(wait, 0).filter(|it| self.affects(it, shards));
+        let main = stalls().max_by_key(|it| (overlap_ms(it, wait), it.duration_ms));
+        self.cause_of(main.filter(|_| 2 * covered_ms(stalls(), wait) >= wait.duration_ms.into())?)
     }
 
     /// The same for a longer stall beside the wait. It leaves a backlog, and can hide another.
@@ -91,14 +92,19 @@ impl<'a> Node<'a> {
     /// An entry names only one of the shards that it counts.
     pub(crate) fn affects(&self, stall: &Entry, shards: Shards) -> bool {
         let Event::Stall { shard, .. } = stall.event else { return false };
+        let data_shards = self.recording.data_shards;
         match shards {
-            Some(shards) => shards.contains(&shard) || (stall.count > 1 && self.is_general(stall)),
-            None => stall.count > 1 || shard < self.recording.data_shards.max(1),
+            Some(shards) => {
+                shards.contains(&shard) || stall.count > u32::from(data_shards / 2).max(1)
+            }
+            None => stall.count > 1 || shard < data_shards.max(1),
         }
     }
 
-    fn is_general(&self, stall: &Entry) -> bool {
-        stall.count > u32::from(self.recording.data_shards / 2)
+    /// The count of a short stall can also come from one shard that has stalled repeatedly.
+    fn affects_all(&self, stall: &Entry) -> bool {
+        let repeats = (RESOLUTION_MS / i64::from(stall.duration_ms.max(1))).max(1);
+        i64::from(stall.count) / repeats > self.recording.data_shards.into()
     }
 
     /// A pause also prolongs the disk calls in progress, and a hung disk also blocks shards. Only a
@@ -118,13 +124,15 @@ impl<'a> Node<'a> {
         if let Some(call) = call.max_by_key(|it| it.duration_ms) {
             return self.slow_disk(call);
         }
-        let (cause, clause) = if woke_late || self.is_general(stall) {
-            (Cause::PausedNode, format!("which was paused or got no CPU for {length}"))
-        } else {
-            let clause = format!("whose shard {shard} was blocked or preempted for {length}");
-            (Cause::BlockedShard, clause)
-        };
-        Some(Condition::new(cause, self.id(), clause))
+        if woke_late || self.affects_all(stall) {
+            let clause = format!("which was paused or got no CPU for {length}");
+            return Some(Condition::new(Cause::PausedNode, self.id(), clause));
+        }
+        // A shard that never sleeps is preempted now and then.
+        let is_brief = i64::from(stall.duration_ms) < RESOLUTION_MS / 2;
+        let saturation = self.saturation(stall, Some([shard; 2])).filter(|_| is_brief);
+        let clause = format!("whose shard {shard} was blocked or preempted for {length}");
+        saturation.or(Some(Condition::new(Cause::BlockedShard, self.id(), clause)))
     }
 
     /// A disk call that accounts for the wait. A write can queue behind others, so a third of the
@@ -136,8 +144,8 @@ impl<'a> Node<'a> {
             operations.contains(operation) && 3 * ms >= i64::from(wait.duration_ms)
         });
         let call = calls.max_by_key(|call| (overlap_ms(call, wait), call.duration_ms))?;
-        let pause = self.stall(call, None).filter(|it| it.cause == Cause::PausedNode);
-        pause.or_else(|| self.slow_disk(call))
+        // A stalled shard notices the end of a call late.
+        self.stall(call, None).or_else(|| self.slow_disk(call))
     }
 
     fn slow_disk(&self, call: &Entry) -> Option<Condition> {
@@ -158,12 +166,21 @@ impl<'a> Node<'a> {
         self.is_saturated(entry) && neighbours.any(|it| !covers(it, entry) && self.is_saturated(it))
     }
 
-    /// A shard also counts as busy while it is blocked.
+    /// A shard also counts as busy while it is blocked, be it once or by many writes.
     fn is_saturated(&self, entry: &Entry) -> bool {
         let is_off_cpu =
             |it: &Entry| !matches!(it.event, Event::Stall { kind: StallKind::Busy, .. });
+        let is_in_writes = |stall: &Entry| {
+            self.disk_waits.near(stall, 0).any(|it| {
+                matches!(it.event, Event::DiskWait { operation: DiskOperation::Write, .. })
+                    && it.count.saturating_mul(it.duration_ms) >= entry.duration_ms / 2
+            })
+        };
         load(&entry.event).is_some_and(|it| it.busy_percent >= SATURATED_PERCENT)
-            && !self.stalls.near(entry, 0).any(|it| is_off_cpu(it) && covers(it, entry))
+            && !self
+                .stalls
+                .near(entry, 0)
+                .any(|it| is_off_cpu(it) && (covers(it, entry) || is_in_writes(it)))
     }
 
     /// What has saturated one of the shards during the wait.

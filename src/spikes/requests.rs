@@ -170,7 +170,7 @@ impl<'a> SlowRequest<'a> {
             return self.here(leader.saturation(entry, None).unwrap_or(network));
         }
         let clause = match follower {
-            Some(_) => "which recorded nothing that explains it, so suspect its network",
+            Some(_) => "which recorded nothing that explains it, so check its network and host",
             None => "whose recording is missing, so the reason is unknown",
         };
         there(Condition::new(Cause::SlowFollower, id, clause.to_owned()))

@@ -40,6 +40,17 @@ pub(crate) fn overlap_ms(one: &Entry, other: &Entry) -> i64 {
     one.end_ms().min(other.end_ms()).saturating_sub(one.start_ms.max(other.start_ms)).max(0)
 }
 
+/// The time of `wait` in which any of `causes`, ordered by their start, went on.
+pub(crate) fn covered_ms<'a>(causes: impl Iterator<Item = &'a Entry>, wait: &Entry) -> i64 {
+    let (mut total, mut reached) = (0, wait.start_ms);
+    for cause in causes {
+        let end = cause.end_ms().min(wait.end_ms());
+        total += end.saturating_sub(cause.start_ms.max(reached)).max(0);
+        reached = reached.max(end);
+    }
+    total
+}
+
 /// Whether `cause` went on during at least half of `wait`.
 pub(crate) fn covers(cause: &Entry, wait: &Entry) -> bool {
     2 * overlap_ms(cause, wait) >= i64::from(wait.duration_ms.max(1))

@@ -1,14 +1,14 @@
 //! The spikes on a step's timeline, with their causes from the brokers' flight recordings.
 
 use std::cmp::Reverse;
+use std::thread;
 use std::time::Duration;
-use std::{fmt, thread};
 
 use base::CompactSort;
 use client::Session;
-use serde::{Deserialize, Serialize};
 use spikes::{Cause, Explanation, Query, THRESHOLD_MS};
 
+use crate::marks::{Causes, Mark};
 use crate::results::{Interval, Run, Step, significant};
 
 /// For each step, of the recorded spikes and of those that only the client saw.
@@ -19,27 +19,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const RECORDING_LAG: Duration = Duration::from_secs(2);
 /// After a spike, the client needs about this many seconds to send its backlog.
 const AFTERMATH: f64 = 2.0;
-
-/// What has delayed any client of the cluster during a step.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Causes {
-    /// Ordered by their start.
-    pub(crate) spikes: Vec<Mark>,
-    /// What the list may lack.
-    pub(crate) gaps: Vec<String>,
-}
-
-/// A spike. Its times count from the end of the warm-up.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    pub(crate) from_seconds: f64,
-    pub(crate) to_seconds: f64,
-    delay_ms: Option<u32>,
-    cause: String,
-    /// None if only the client saw it.
-    node: Option<i32>,
-    explanation: String,
-}
 
 /// Runs after the last step, so that it disturbs none. Without recordings, as on Kafka, the run
 /// stays as it is.
@@ -134,13 +113,6 @@ impl Causes {
             ),
         }));
         self.spikes.compact_sort_by(|one, other| one.from_seconds.total_cmp(&other.from_seconds));
-    }
-}
-
-impl fmt::Display for Mark {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { from_seconds, cause, explanation, .. } = self;
-        write!(formatter, "spike at {from_seconds:.1} s ({cause}): {explanation}")
     }
 }
 

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::causes::Causes;
 use crate::clock::ClockOffset;
 use crate::latency::Distribution;
+use crate::marks::Causes;
 
 /// Further results of a step. Older files have none of them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

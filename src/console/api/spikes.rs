@@ -22,7 +22,11 @@ pub fn cluster_spikes(explanation: &Explanation) -> Response<Bytes> {
         })
     });
     list["gaps"] = Value::from_iter(explanation.gaps.iter().map(|it| {
-        json!({ "node": it.node, "gap": it.sentence, "complete_since_time_ms": it.complete_since_ms })
+        json!({
+            "node": it.node,
+            "gap": it.sentence,
+            "complete_since_time_ms": it.complete_since_ms,
+        })
     }));
     response::json(StatusCode::OK, &list)
 }

@@ -344,7 +344,7 @@ fn against(broker: &Broker, dir: &TempDir, line: &str) -> Running {
 }
 
 /// Merges the progress into standard output, where a test can wait for it.
-fn bench(dir: &Path, line: &str) -> Running {
+pub(crate) fn bench(dir: &Path, line: &str) -> Running {
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$0" bench "$@" 2>&1"#]).arg(corelane());
     Running::start(command.args(line.split_whitespace()).current_dir(dir))

@@ -12,6 +12,7 @@ use client::requests;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::bench::bench;
 use crate::monitoring::{add_admin_listener, await_ready, json};
 
 const CLIENT: &str = "<b>greedy\u{1b}[2J";
@@ -29,10 +30,9 @@ fn every_view_names_a_throttled_client_and_keeps_its_id_as_text() {
     let online = |line: &str| start(dir, &format!("{line} -b {}", broker.address()));
     broker.client().create_topic("orders", 1, &[]);
     online(&format!("quota create --client-id {CLIENT} producer_byte_rate=10000")).finish().ok();
-    let mut bench = online(
-        "bench --topic orders --consumers 0 --rate 20 --warmup 0 --duration 240 --json run.json",
-    );
-    bench.wait_for(" 1 s ");
+    let line = "--topic orders --consumers 0 --rate 20 --warmup 0 --duration 240 --json run.json";
+    let mut load = bench(dir, &format!("{line} -b {}", broker.address()));
+    load.wait_for(" 1 s ");
     let batch = Batch { values: vec![vec![0; 400_000]], ..Batch::default() }.encode();
     await_that("the quota applies", || {
         let mut client = connection::open_as(broker.port(), CLIENT).unwrap();
@@ -49,7 +49,7 @@ fn every_view_names_a_throttled_client_and_keeps_its_id_as_text() {
     online("cluster explain --since 1h").finish().ok().says(sentence);
     online("cluster explain --until 1h").finish().ok().says("0 spikes").says("covers only");
     online("cluster explain --since 1h --until 2h").finish().fails().says("must be before");
-    bench.stop().says(sentence);
+    load.stop().says(sentence);
     online("cluster report -o saved").finish();
     broker.kill();
 

@@ -13,6 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{causes, output, start};
+use crate::bench::bench;
 use crate::campaign::{log_progress, seed};
 use crate::monitoring::{add_admin_listener, json};
 
@@ -88,16 +89,16 @@ impl Drill {
         let durable = [("min.insync.replicas", "2"), ("flush.messages", "1")];
         client.create_assigned_topic("load", &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &durable);
         // Only the partition's own shard compresses at this level.
-        let costly = [("compression.type", "zstd"), ("compression.zstd.level", "15")];
+        let costly = [("compression.type", "zstd"), ("compression.zstd.level", "10")];
         client.create_assigned_topic("costly", &[&[1], &[2], &[3]], &costly);
         client.create_assigned_topic("plain", &[&[1], &[2], &[3]], &[]);
         (0..3).for_each(|index| _ = client.produce("plain", index, &[vec![0; 900_000]]));
         let line = format!(
-            "bench -b {} --topic load --rate 30 --partitioner round-robin --warmup 1 \
+            "-b {} --topic load --rate 30 --partitioner round-robin --warmup 1 \
              --duration 9 --json run.json",
             cluster.node(1).address()
         );
-        let mut bench = start(dir.path(), &line);
+        let mut bench = bench(dir.path(), &line);
         bench.wait_for(" 1 s ");
         let since_ms = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64;
         Self { bench, cluster, proxies, console, since_ms, dir, random }
@@ -160,8 +161,8 @@ impl Drill {
 
     fn recompress(&mut self, node: i32) {
         let mut value = || Vec::from_iter((0..1_000).map(|_| self.random.below(4) as u8));
-        let batch = Batch { values: (0..100).map(|_| value()).collect(), ..Batch::default() };
-        self.repeat(node, 8, requests::produce("costly", node - 1, 1, batch.encode()), 4);
+        let batch = Batch { values: (0..30).map(|_| value()).collect(), ..Batch::default() };
+        self.repeat(node, 8, requests::produce("costly", node - 1, 1, batch.encode()), 16);
     }
 
     fn exceed_quota(&mut self, node: i32) {
