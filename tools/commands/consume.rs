@@ -195,8 +195,8 @@ impl Consumer<'_> {
 
     /// Fails if a limit has ended a search early, so that no output cannot pass for no match.
     fn conclude(&self) -> Result<()> {
-        // A member that only consumes for a while leaves the rest to its group.
-        if self.member.is_some() && !self.is_bounded && !self.search.has_filter() {
+        // Reading for a while, without a filter or an end, is no search.
+        if !self.is_bounded && !self.search.has_filter() {
             return Ok(());
         }
         let ends = &self.ends;

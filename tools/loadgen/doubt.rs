@@ -146,7 +146,10 @@ pub(crate) fn topic_warnings(run: &Run) -> impl Iterator<Item = String> {
         run.target.effective_config.as_ref().is_some_and(|it| it.contains("compact"));
     let compacted = (is_compacted && run.workload.consumers > 0)
         .then(|| "Records that compaction removes before they are read count as lost".to_owned());
-    differing.into_iter().chain(compacted)
+    let unverified = run.target.unverified_config.as_ref().map(|configs| {
+        format!("The existing topic may lack {configs}; checking that needs DescribeConfigs")
+    });
+    differing.into_iter().chain(compacted).chain(unverified)
 }
 
 #[cfg(test)]

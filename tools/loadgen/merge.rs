@@ -52,6 +52,13 @@ fn merge(mut shares: Vec<Run>) -> Result<Run, String> {
         return Ok(shares.remove(0));
     }
     shares.compact_sort_by_key(|share| u64::from(share.workload.client_index));
+    // Without DescribeConfigs, only the process that created the topic knows its configs.
+    let known = shares.iter().find_map(|share| share.target.topic_config.clone());
+    for Run { target, .. } in &mut shares {
+        if known.is_some() && target.unverified_config == known {
+            target.topic_config = target.unverified_config.take();
+        }
+    }
     check(&shares)
         .map_err(|it| format!("cannot merge the results of {}: {it}", shares[0].label))?;
     let own_error = |share: &Run| {
@@ -182,6 +189,19 @@ mod tests {
         let whole = [run(None, &[fast, slow].concat())];
         assert_eq!(json!(merged), json!(whole));
         assert_eq!(html::render(&merged), html::render(&whole));
+    }
+
+    #[test]
+    fn an_unreadable_topic_config_is_in_doubt_unless_one_process_has_set_it() {
+        let mut shares = [0, 1].map(|index| run(Some(index), &[5]));
+        shares.iter_mut().for_each(|it| it.target.unverified_config = Some("a=1".into()));
+        let merged = |shares: &[Run]| {
+            let run = merge_shares(shares.to_vec()).unwrap().remove(0);
+            (crate::doubt::topic_warnings(&run).count(), run.target.topic_config)
+        };
+        assert_eq!(merged(&shares), (1, None));
+        shares[1].target.topic_config = shares[1].target.unverified_config.take();
+        assert_eq!(merged(&shares), (0, Some("a=1".into())));
     }
 
     #[test]

@@ -83,11 +83,7 @@ impl TopicOptions {
             Err(_) if wanted.is_empty() || created == names.len() || self.topic.is_none() => {
                 target.topic_config = as_text(&wanted);
             }
-            Err(error) => {
-                return Err(
-                    error.context("--topic-config needs DescribeConfigs on an existing topic")
-                );
-            }
+            Err(_) => target.unverified_config = as_text(&wanted),
         }
         target.differing_topics = Some(differing.len()).filter(|count| *count > 0);
         Ok(())

@@ -348,6 +348,8 @@ pub(crate) struct Target {
     pub(crate) replication_factor: usize,
     /// The configs that are set on the first topic.
     pub(crate) topic_config: Option<String>,
+    /// The `--topic-config` of an existing topic whose configs could not be read.
+    pub(crate) unverified_config: Option<String>,
     /// Its most influential configs, with the broker's defaults. `None` if they are unknown.
     pub(crate) effective_config: Option<String>,
     /// How many topics differ from the first in partitions, replicas or configs, if any do.

@@ -78,6 +78,7 @@ impl Sweep<'_> {
             replication_factor,
             topic_config: None,
             effective_config: None,
+            unverified_config: None,
             differing_topics: None,
             omb_files: None,
         })

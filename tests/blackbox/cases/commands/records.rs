@@ -84,6 +84,7 @@ pub(super) fn searches(it: &Fixture) {
     it.fails("consume events --from-beginning -k none --max-bytes 1", "stopped at --max-bytes");
     it.fails("consume events --from-time 1h --until-time 2h", "must be later than the start");
     it.fails("consume events -H =text", "NAME or NAME=TEXT");
+    it.ok("consume events --from-beginning --max-bytes 1");
     it.ok("consume events --max-time 1ms").prints("");
 
     let mut tail = Running::start(&mut it.command("consume events -o -1 -k User-11 -n 2 -f key"));
