@@ -24,6 +24,8 @@ use crate::wording::{self, time};
 
 pub(crate) const WRITES: &[DiskOperation] = &[Sync, Write, Other];
 
+/// A request that a broker has forwarded to the controller. Both record the delay.
+pub(crate) const FORWARDED: &str = "Envelope";
 /// The APIs that read logs.
 const READING_APIS: [&str; 3] = ["FetchConsumer", "ListOffsets", "ShareFetch"];
 /// The APIs that wait until a coordinator's records are replicated.
@@ -102,7 +104,9 @@ impl<'a> SlowRequest<'a> {
             Stage::Process if COMMITTING_APIS.contains(&&*request.api) => {
                 self.like(|it| matches!(it.longest_stage().0, Stage::Replication | Stage::Sync))
             }
-            Stage::Process => here(cluster.controller_election(entry)),
+            Stage::Process => {
+                here(cluster.controller_election(entry)).or_else(|| self.controller())
+            }
             Stage::Send => Some(self.here(self.send())),
         };
         specific.or_else(|| here(self.backlog()))
@@ -112,6 +116,21 @@ impl<'a> SlowRequest<'a> {
     fn like(&self, is_related: impl Fn(&Self) -> bool) -> Option<Trace> {
         let others = self.node.requests.near(self.entry, 0).filter(|it| covers(it, self.entry));
         others.filter_map(|it| Self::new(self.cluster, self.node, it)).find(is_related)?.trace()
+    }
+
+    /// What has delayed the controller during a forwarded request.
+    fn controller(&self) -> Option<Trace> {
+        let is_same = |it: &&Entry| {
+            matches!(&it.event, Event::Request(request) if *request.api == *FORWARDED)
+                && covers(it, self.entry)
+                && covers(self.entry, it)
+        };
+        self.cluster.nodes.values().find_map(|node| {
+            let wait = node.requests.near(self.entry, 0).find(is_same)?;
+            let stall = node.stall(wait, Some([node.recording.data_shards; 2]));
+            let condition = stall.or_else(|| node.disk(wait, WRITES))?;
+            Some((format!("for controller {}", node.id()), condition))
+        })
     }
 
     fn backlog(&self) -> Option<Condition> {

@@ -9,7 +9,7 @@ use recording::{Entry, Event};
 use crate::changes::Cluster;
 use crate::conditions::{Condition, Node};
 use crate::model::{Cause, Query, Spike};
-use crate::requests::{SlowRequest, WRITES};
+use crate::requests::{FORWARDED, SlowRequest, WRITES};
 use crate::wording::{self, time};
 
 /// A fault that makes the controller move leaders has lasted at least this long.
@@ -46,7 +46,7 @@ fn on_node(
             (format!("Requests competed for {}", node.name()), condition)
         }
         _ if entry.duration_ms < threshold_ms => return None,
-        Event::Request(request) if !request.is_from_node => {
+        Event::Request(request) if !request.is_from_node && *request.api != *FORWARDED => {
             SlowRequest::new(cluster, node, entry)?.diagnose()
         }
         Event::Stall { shard, .. } if node.affects(entry, None) => {

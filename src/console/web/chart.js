@@ -16,7 +16,7 @@ import { clock } from "./format.js";
 /** The drawing's coordinates on both axes. It is stretched to its box. */
 const SIZE = 1000;
 const GRID_LINES = 4;
-/** The labels of consecutive bands take turns in this many rows. */
+/** Only this many bands are labelled, each in its own row. */
 const LABEL_ROWS = 5;
 const SPAN_MS_MIN = 30_000;
 /** Points further apart are not connected: the node did not report between them. */
@@ -97,9 +97,9 @@ function shade(bands, start, end) {
   const visible = bands.filter((it) => it.endMs >= start);
   return visible.map(({ startMs, endMs, label, title }, index) => {
     const text = element("span", "", label);
-    text.style.top = `${((index % LABEL_ROWS) / LABEL_ROWS) * 70}%`;
+    text.style.top = `${(index / LABEL_ROWS) * 70}%`;
     text.style[percent(startMs) < 70 ? "left" : "right"] = "0";
-    const band = Object.assign(element("div", "band", text), { title });
+    const band = Object.assign(element("div", "band", index < LABEL_ROWS ? text : ""), { title });
     band.style.left = `${percent(startMs)}%`;
     band.style.width = `${percent(endMs) - percent(startMs)}%`;
     return band;

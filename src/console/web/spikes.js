@@ -27,9 +27,10 @@ export async function loadSpikes() {
   isLoading = false;
 }
 
-/** @returns {Band[]} */
+/** @returns {Band[]} The longest come first. */
 export function spikeBands() {
-  return (latest?.items ?? []).map((it) => ({
+  const spikes = (latest?.items ?? []).toSorted((one, other) => other.length_ms - one.length_ms);
+  return spikes.map((it) => ({
     startMs: it.start_time_ms,
     endMs: it.start_time_ms + it.length_ms,
     label: `${cause(it)}, node ${it.node}`,
@@ -44,7 +45,7 @@ export function spikesCard(sinceMs) {
     ["Length", (it) => duration(it.length_ms || null), "number"],
     ["Cause", (it) => badge(it.cause === "unknown" ? "plain" : "warn", cause(it))],
     ["Where", (it) => `node ${it.node}`],
-    ["Explanation", (it) => it.explanation, "wrapped"],
+    ["Explanation", (it) => it.explanation, "wrapped sentence"],
   ]);
   const gaps = (latest?.gaps ?? [])
     .filter((it) => (it.complete_since_time_ms ?? Infinity) > sinceMs)

@@ -9,9 +9,9 @@ use client::error::fatal;
 use recording::{Recordings, SLOW_MS_MIN};
 use spikes::{Explanation, Query, THRESHOLD_MS};
 
-use crate::parse;
 use crate::report::{Report, Table, counted, row};
 use crate::session::Session;
+use crate::{parse, terminal};
 
 const DEFAULT_RANGE_MS: i64 = 600_000;
 
@@ -55,6 +55,11 @@ impl Explain {
         if recordings.nodes.is_empty() {
             let reason = explanation.gaps.first().map_or("", |it| &it.sentence);
             return Err(fatal(format!("there are no recordings to explain. {reason}")));
+        }
+        let finest = Query { threshold_ms: SLOW_MS_MIN, ..query.clone() };
+        if explanation.spikes.is_empty() && !spikes::explain(&recordings, &finest).spikes.is_empty()
+        {
+            terminal::note(&format!("--threshold-ms {SLOW_MS_MIN} would show shorter delays."));
         }
         Ok(report(&query, explanation))
     }
