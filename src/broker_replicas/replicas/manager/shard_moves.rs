@@ -149,6 +149,7 @@ impl ReplicaManager {
             (Some(Origin::Append(waiter)), Reply::Append(result)) => {
                 let Self { produces, operations, feed, .. } = self;
                 let mut waiters = Waiters { produces, operations, feed, token: Token::NONE };
+                waiters.replicated_by(result.times.map_or(base::NodeId::NONE, |it| it.follower));
                 result.partitions.into_iter().for_each(|it| waiters.complete(cx, waiter, it));
             }
             (Some(Origin::Operation(slot)), Reply::Partitions(mut results)) => {

@@ -29,6 +29,7 @@ fn exchange(source: &mut Fixture, target: &mut Fixture) -> Vec<Reply> {
                     let from = Requester { shard: ME, id };
                     target.replicas.handle_request(&mut target.shard.cx(), from, body);
                 }
+                Message::Reply { body: Reply::Progress(Progress::Append(_)), .. } => {}
                 Message::Reply { body, .. } => replies.push(body),
                 other => panic!("{other:?}"),
             }
