@@ -88,7 +88,7 @@ fn a_consumer_that_reads_late_is_in_the_send_stage() {
     if is_kafka() {
         return;
     }
-    let broker = Broker::start(&[("socket.send.buffer.bytes", "16384")]);
+    let mut broker = Broker::start(&[("socket.send.buffer.bytes", "16384")]);
     let (mut slow, mut other) = (broker.connection(), broker.connection());
     other.create_topic(TOPIC, 1, &[]).unwrap();
     let batch = Batch { values: vec![vec![0; 900_000]], ..Batch::default() }.encode();
@@ -103,4 +103,6 @@ fn a_consumer_that_reads_late_is_in_the_send_stage() {
     slow.receive(sent).unwrap();
     let is_late = |event: &Event| matches!(event, Event::Request(it) if it.stages.send > 0);
     await_that("the fetch is recorded", || count(&broker, &is_late) > 0);
+    broker.stop();
+    assert!(broker.data().join(".kafka_cleanshutdown").exists());
 }
