@@ -13,7 +13,7 @@ use crate::name::ClientName;
 pub(crate) const CANDIDATES_MAX: usize = 16;
 pub(crate) const LISTED_MAX: usize = 3;
 
-/// What the clients of a shard have done. They are told apart by principal and pattern.
+/// What the clients of a shard have done. They are distinguished by principal and pattern.
 #[derive(Clone, Debug, Default)]
 pub struct ClientInterval {
     /// The first activity after the previous interval.

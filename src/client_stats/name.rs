@@ -13,7 +13,7 @@ const SOFTWARE_BYTES_MAX: usize = 48;
 const HEX_DIGITS_MIN: usize = 8;
 const UUID_SHAPE: &[u8] = b"00000000-0000-0000-0000-000000000000";
 
-/// The sender of a request. The client may have chosen each text, which is cut short if it is long.
+/// The sender of a request. The client may have chosen each text, which is truncated if it is long.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ClientName {
     /// As in `User:alice`.

@@ -12,7 +12,7 @@ use crate::shard::INTERVAL;
 
 const SOFTWARE_MAX: usize = 8;
 
-/// A name by which clients are told apart.
+/// A name by which clients are distinguished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dimension {
     /// The authenticated identity.

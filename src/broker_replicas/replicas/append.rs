@@ -297,19 +297,14 @@ impl LeaderAppender {
                     return Slice::Finished;
                 }
             }
+            let partition = &mut partitions[token];
             if self.delegator.has_workers() {
                 if started.is_some() || window.is_some() {
                     queue.jobs.skip_first();
                 }
                 let records = queue.batches.iter().map(|it| &it.part.records);
-                self.delegator.offer(
-                    cx,
-                    (log.config(), &partitions[token]),
-                    records,
-                    &mut queue.jobs,
-                );
+                self.delegator.offer(cx, (log.config(), partition), records, &mut queue.jobs);
             }
-            let partition = &mut partitions[token];
             if started.is_none() && refusal(cx.now, partition, log, &batch.part).is_none() {
                 match self.delegator.poll(cx, token, (log.config(), partition), &mut queue.jobs) {
                     Verdict::Pending => return Slice::Finished,

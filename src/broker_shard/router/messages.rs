@@ -141,24 +141,23 @@ impl Router {
 
     #[inline(never)]
     fn on_request(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
+        let from = requester.shard;
         match request {
             Request::PartitionUpdates(updates) => {
                 let (handlers, node) = self.handlers();
-                handlers.on_updates(cx, node, requester.shard, updates);
+                handlers.on_updates(cx, node, from, updates);
             }
             Request::TakeSession { id, epoch } => {
                 self.handlers.hand_over_session(cx, requester, id, epoch);
             }
-            Request::Tiering(notice) => self.tiering().on_notice(cx, requester.shard, *notice),
+            Request::Tiering(notice) => self.tiering().on_notice(cx, from, *notice),
             Request::EndSession(id) => self.handlers.end_session(cx, id),
             Request::Transaction(parts) => {
                 let logs = &mut self.replicas.coordinator_logs();
                 self.coordinators.handle_transactions(cx, logs, requester, parts);
             }
-            Request::RelayMarkers(it) => self.markers.on_relayed(cx, requester.shard, it),
-            Request::RelayVerifications(it) => {
-                self.verifications.on_relayed(cx, requester.shard, it)
-            }
+            Request::RelayMarkers(it) => self.markers.on_relayed(cx, from, it),
+            Request::RelayVerifications(it) => self.verifications.on_relayed(cx, from, it),
             Request::Group(parts) => {
                 let logs = &mut self.replicas.coordinator_logs();
                 self.coordinators.handle_groups(cx, logs, requester, parts);
@@ -201,7 +200,7 @@ impl Router {
             }
             Request::Expire if self.shares.expire(cx, requester) => {}
             Request::LogSizes if self.tiering.is_some() => self.describe_logs(cx, requester),
-            Request::ShardMove(notice) => self.on_move_notice(cx, requester.shard, *notice),
+            Request::ShardMove(notice) => self.on_move_notice(cx, from, *notice),
             Request::RecentTraffic => {
                 cx.reply(requester, Reply::RecentTraffic(self.reporter.traffic().samples()));
             }
