@@ -6,6 +6,7 @@
 
 mod changes;
 mod conditions;
+mod gaps;
 mod merge;
 mod model;
 mod requests;

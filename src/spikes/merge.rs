@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 
 use base::CompactSort;
-use recording::{Missing, Recordings};
+use recording::Recordings;
 
 use crate::changes::Cluster;
-use crate::model::{Cause, Explanation, Gap, Query, Spike, UNMEASURED_DELAY_MS};
+use crate::gaps::gaps;
+use crate::model::{Cause, Explanation, Query, Spike, UNMEASURED_DELAY_MS};
 use crate::symptoms::{self, Symptom};
-use crate::wording::time;
 
 /// A crowded minute of a recording lacks some seconds, so a spike continues over this long a break.
 const BREAK_MS_MAX: i64 = 5_000;
@@ -52,24 +52,4 @@ fn merge(mut symptoms: Vec<Symptom>) -> Vec<Spike> {
 
 fn source(Symptom { spike, .. }: &Symptom) -> (Cause, i32, Option<&str>) {
     (spike.cause, spike.node, spike.client_id.as_deref())
-}
-
-fn gaps(recordings: &Recordings, query: &Query) -> Vec<Gap> {
-    let missing = recordings.missing.iter().map(|(node, missing)| {
-        let reason = match missing {
-            Missing::Unsupported => "it runs Kafka or a release before 0.4.0",
-            Missing::Denied => "the request was denied",
-            Missing::Unreachable(error) => error,
-        };
-        let sentence = format!("Node {node} gave no recording: {reason}.");
-        Gap { node: *node, complete_since_ms: None, sentence }
-    });
-    let late = recordings.nodes.iter().filter(|it| it.complete_since_ms > query.range.start);
-    let mut gaps = Vec::from_iter(missing.chain(late.map(|it| {
-        let length = time(it.read_ms.saturating_sub(it.complete_since_ms).max(0));
-        let sentence = format!("The recording of node {} covers only the last {length}.", it.node);
-        Gap { node: it.node, complete_since_ms: Some(it.complete_since_ms), sentence }
-    })));
-    gaps.compact_sort_by_key(|it| it.node);
-    gaps
 }

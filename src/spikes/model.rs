@@ -115,7 +115,7 @@ impl Cause {
 pub struct Gap {
     /// Its id.
     pub node: i32,
-    /// When its recording begins. None if it gave none.
+    /// When its recording begins. None if it gave none, or if the gap is a restart.
     pub complete_since_ms: Option<i64>,
     /// What is missing, and why.
     pub sentence: String,

@@ -59,6 +59,25 @@ fn missing_evidence_is_reported_and_clears_no_follower() {
 }
 
 #[test]
+fn a_restart_is_a_gap_and_a_first_start_is_none() {
+    let mut all = recordings(
+        "1 0 0 started\n1 1000 50 sync\n1 29050 0 started\n2 0 0 started\n2 10 0 started\n\
+         2 2000 0 stopping\n2 9000 0 started\n3 0 0 started\n3 1000 50 sync",
+    );
+    all.nodes.iter_mut().for_each(|it| it.read_ms = 40_050);
+    let gaps = |range| {
+        Vec::from_iter(
+            explain(&all, &Query { range, ..ALL }).gaps.into_iter().map(|it| it.sentence),
+        )
+    };
+    let crash = "Node 1 was down for up to 28.0 s after a crash, until 11.0 s ago.";
+    assert_eq!(gaps(10_000..20_000), [crash]);
+    assert!(gaps(30_000..40_000).is_empty());
+    let [_, stop] = &gaps(0..40_000)[..] else { panic!("two nodes have restarted") };
+    assert!(stop.contains("7.0 s after a shutdown") && stop.ends_with("2 times."), "{stop}");
+}
+
+#[test]
 fn extreme_numbers_in_a_saved_recording_overflow_nothing() {
     let mut random = base::Random::new(1);
     for case in cases().flat_map(|case| [case; 20]) {

@@ -92,6 +92,9 @@ impl Action {
                 if selector.user.as_ref().is_some_and(|name| name.starts_with("User:")) {
                     terminal::note("Warning: quotas name a user without the prefix \"User:\"");
                 }
+                if selector.client_id.as_ref().is_some_and(|id| id.contains('*')) {
+                    terminal::note("Warning: a quota needs an exact client id; * is no wildcard");
+                }
                 let quotas =
                     limits.iter().map(|(key, it)| ((entity.clone(), key.as_str().into()), *it));
                 let quotas = quotas.collect();

@@ -79,7 +79,7 @@ fn save_clients(session: &mut Session, bundle: &mut Bundle) -> Result<()> {
     let options = command.get_matches_from(["clients", "--window=15m", "--limit=10000"]);
     let report = Clients::from_arg_matches(&options).expect("the options are valid").run(session);
     if report.as_ref().is_ok_and(|it| it.exit_status != 0) {
-        bundle.miss(FILE, "it lacks the brokers that it lists as missing");
+        bundle.miss(FILE, "it is incomplete, because some brokers gave no figures");
     }
     bundle.save_report(FILE, report)
 }

@@ -77,7 +77,9 @@ fn read(path: &Path) -> Result<Recordings> {
     let file = if path.is_dir() { &path.join("recordings.bin") } else { path };
     let failure = |reason: &str| fatal(format!("cannot read {}: {reason}", file.display()));
     let bytes = fs::read(file).map_err(|error| failure(&error.to_string()))?;
-    Recordings::decode(&bytes).ok_or_else(|| failure("it is damaged, or not from `cluster report`"))
+    Recordings::decode(&bytes).ok_or_else(|| {
+        failure("it is not the recordings.bin of an unpacked `cluster report`, or damaged")
+    })
 }
 
 fn report(query: &Query, Explanation { spikes, omitted, gaps }: Explanation) -> Report {
