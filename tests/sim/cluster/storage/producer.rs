@@ -270,7 +270,7 @@ impl Producer {
 
     fn encode(&self, id: BatchId, batch: Batch, timestamp: i64, sequence: i32) -> Bytes {
         // Another shard may validate a compressed batch, while those behind it wait.
-        let compression = if id.number % 4 == 3 { Compression::Snappy } else { Compression::None };
+        let compression = if batch.records == 2 { Compression::Snappy } else { Compression::None };
         let mut builder = BatchBuilder::new(Offset(0), compression);
         if self.client_library().is_some() {
             let Identity { id, epoch } = self.session.identity;
