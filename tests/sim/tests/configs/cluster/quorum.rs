@@ -78,16 +78,18 @@ fn the_second_of_four_successors_waits_for_an_eighth_of_the_election_backoff() {
             ("controller.quorum.fetch.timeout.ms", "60000"),
             ("metadata.max.idle.interval.ms", "100"),
         ];
-        // A full disk makes the leader resign. In one of the runs its first successor is absent.
-        let times = (1..5).map(|absent| {
-            let (mut cluster, _) = elect(5, &configs);
-            let (_, node) = leader(&mut cluster).unwrap();
-            let world = cluster.world();
-            world.isolate((node + absent) % 5, Duration::from_secs(600));
-            world.set_directory_fault(node, Path::new(FIRST_DIRECTORY), Some(DirectoryFault::Full));
-            time_until_next_leader(&mut cluster)
-        });
-        assert_within(times.max().unwrap(), backoff_ms / 8..=backoff_ms / 8 + 400, backoff_ms);
+        let (mut cluster, _) = elect(5, &configs);
+        let (_, node) = leader(&mut cluster).unwrap();
+        // Between two records all voters are level, so the one with the lowest id ranks first.
+        let before = cluster.files(node, METADATA_LOG, ".log");
+        cluster.wait_until("it appends", |it| it.files(node, METADATA_LOG, ".log") != before);
+        cluster.run_ms(30);
+        // A full disk makes the leader resign while its first successor is absent.
+        let world = cluster.world();
+        world.isolate(usize::from(node == 0), Duration::from_secs(600));
+        world.set_directory_fault(node, Path::new(FIRST_DIRECTORY), Some(DirectoryFault::Full));
+        let elapsed = time_until_next_leader(&mut cluster);
+        assert_within(elapsed, backoff_ms / 8..=backoff_ms / 8 + 400, backoff_ms);
     }
 }
 
