@@ -18,8 +18,8 @@ use protocol::ErrorCode;
 use records::{BatchHeader, increment_sequence};
 use shard_messages::Appended;
 
-/// Remembered rejections per table. Beyond the limit, a rejection blocks its whole scope for
-/// [`BLOCK_TIME`].
+/// Remembered rejections per table. Beyond the limit, a rejection blocks a range of producer ids in
+/// its scope for [`BLOCK_TIME`].
 const REJECTIONS_MAX: usize = 1 << 16;
 /// How long a rejection blocks every later sequence. It cannot block them for good, because the
 /// producer may have continued on another broker. The direct successor is blocked for longer.
@@ -55,14 +55,14 @@ impl BatchSequence {
     }
 }
 
-/// The latest rejection of each producer and partition. The scope `S` is what gets blocked as a
-/// whole if the table is full: a connection on the shard that serves it, or a partition on the
+/// The latest rejection of each producer and partition. The scope `S` is where ranges of ids are
+/// blocked in a full table: a connection on the shard that serves it, or a partition on the
 /// shard that owns it. `P` identifies the partition if `S` does not.
 #[derive(Debug)]
 pub struct Rejections<S, P = ()> {
     entries: Map<(S, P, ProducerId), Rejection>,
-    /// Scopes with a rejection that did not fit, and until when they are blocked.
-    overflowed: Map<S, Instant>,
+    /// The rejections that did not fit, by scope and by whether their sequence was 0.
+    overflowed: Map<(S, bool), Overflow>,
     limit: usize,
     next_expiry: Instant,
 }
@@ -78,6 +78,14 @@ struct Rejection {
     is_retriable: bool,
     /// Whether the batch at `first` has had its one retry for a gap.
     had_gap: bool,
+}
+
+/// Blocks a range of ids. Ids are allocated in rising order, so new producers spare the old ones.
+#[derive(Clone, Copy, Debug)]
+struct Overflow {
+    lowest: ProducerId,
+    highest: ProducerId,
+    until: Instant,
 }
 
 impl<S, P> Default for Rejections<S, P> {
@@ -113,17 +121,35 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
             Some(old) if old.blocks(now, batch) => old.next = next,
             Some(old) => *old = Rejection { had_gap: old.had_gap && old.is_of(batch), ..new },
             None if has_room => drop(self.entries.insert(key, new)),
-            // A block rejects no first batch, so it cannot renew itself in this way.
-            None if first == 0 => drop(self.overflowed.insert(at.0, now + BLOCK_TIME)),
-            None => drop(self.overflowed.entry(at.0).or_insert(now + BLOCK_TIME)),
+            None => self.overflow(now, at.0, batch),
         }
+    }
+
+    fn overflow(&mut self, now: Instant, scope: S, batch: BatchSequence) {
+        let (id, is_first) = (batch.producer_id, batch.first == 0);
+        let new = Overflow { lowest: id, highest: id, until: now + BLOCK_TIME };
+        let block = self.overflowed.entry((scope, is_first)).or_insert(new);
+        if block.until <= now {
+            *block = new;
+        }
+        (block.lowest, block.highest) = (block.lowest.min(id), block.highest.max(id));
+        // A block rejects no first batch, so it cannot renew itself in this way.
+        if is_first {
+            block.until = new.until;
+        }
+    }
+
+    fn has_overflowed(&self, now: Instant, scope: S, id: ProducerId) -> bool {
+        let mut blocks =
+            [true, false].into_iter().filter_map(|it| self.overflowed.get(&(scope, it)));
+        blocks.any(|it| now < it.until && (it.lowest..=it.highest).contains(&id))
     }
 
     /// The result of a batch that would overtake a rejected one.
     pub fn check(&self, now: Instant, at: (S, P), batch: BatchSequence) -> Option<Appended> {
         let is_retriable = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
             Some(it) if it.blocks(now, batch) || it.precedes(batch) => it.is_retriable,
-            _ if batch.first != 0 && self.overflowed.get(&at.0).is_some_and(|it| now < *it) => true,
+            _ if batch.first != 0 && self.has_overflowed(now, at.0, batch.producer_id) => true,
             _ => return None,
         };
         let error = match is_retriable {
@@ -166,7 +192,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     pub(crate) fn split_off(&mut self, scope: S) -> Self {
         let mut own = Self::default();
         own.entries.extend(self.entries.extract_if(|key, _| key.0 == scope));
-        own.overflowed.extend(self.overflowed.remove_entry(&scope));
+        own.overflowed.extend(self.overflowed.extract_if(|key, _| key.0 == scope));
         own
     }
 
@@ -179,9 +205,11 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     fn expire(&mut self, now: Instant) {
         if self.next_expiry <= now {
             self.next_expiry = now + EXPIRY_INTERVAL;
-            let kept_for = if self.entries.len() < self.limit { RETENTION } else { BLOCK_TIME };
+            // The last quarter takes the rejections until the next expiry.
+            let has_room = self.entries.len() < self.limit - self.limit / 4;
+            let kept_for = if has_room { RETENTION } else { BLOCK_TIME };
             self.entries.retain(|_, it| now < it.rejected_at + kept_for);
-            self.overflowed.retain(|_, until| now < *until);
+            self.overflowed.retain(|_, it| now < it.until);
         }
     }
 }
@@ -279,12 +307,33 @@ mod tests {
     }
 
     #[test]
+    fn a_steady_flood_does_not_fill_the_table() {
+        let mut table = Rejections { limit: 95, ..Rejections::default() };
+        for id in 0..300 {
+            table.record(Instant::ZERO + base::millis(100 * id), (0, ()), batch(id, 0, 0), FULL);
+            assert!(table.overflowed.is_empty());
+        }
+    }
+
+    #[test]
+    fn new_producers_beyond_the_limit_do_not_block_an_old_one() {
+        let (mut table, now) = (Rejections { limit: 0, ..Rejections::default() }, Instant::ZERO);
+        table.record(now, (0, ()), batch(1, 0, 6), FULL);
+        for id in [8, 7, 9] {
+            table.record(now + BLOCK_TIME / 2, (0, ()), batch(id, 0, 0), FULL);
+        }
+        assert_eq!(send(&mut table, now + BLOCK_TIME / 2, batch(1, 0, 8)), RETRY);
+        let results = [7, 8, 9, 1].map(|id| send(&mut table, now + BLOCK_TIME, batch(id, 0, 6)));
+        assert_eq!(results, [RETRY, RETRY, RETRY, None]);
+    }
+
+    #[test]
     fn each_first_batch_beyond_the_limit_renews_the_block() {
         let (mut table, now) = (Rejections { limit: 0, ..Rejections::default() }, Instant::ZERO);
         table.record(now, (0, ()), batch(1, 0, 0), FULL);
         table.record(now + BLOCK_TIME / 2, (0, ()), batch(2, 0, 0), FULL);
         assert_eq!(send(&mut table, now + BLOCK_TIME, batch(2, 0, 2)), RETRY);
-        assert_eq!(send(&mut table, now + BLOCK_TIME * 3 / 2, batch(3, 0, 6)), None);
+        assert_eq!(send(&mut table, now + BLOCK_TIME * 3 / 2, batch(1, 0, 6)), None);
     }
 
     #[test]

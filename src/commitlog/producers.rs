@@ -36,6 +36,10 @@ const ENTRIES_MAX: usize = 800_000;
 /// How many are evicted at once. More than [`PRODUCERS_MAX`] stay, so the leader has expired these.
 const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
 const _: () = assert!(ENTRIES_MAX - EVICTED_AT_ONCE > PRODUCERS_MAX);
+/// Markers cannot be refused either. If more producers than this have written nothing else, only
+/// those are evicted, because the leader may not have expired any of the others.
+const MARKER_ONLY_MAX: usize = ENTRIES_MAX - EVICTED_AT_ONCE - PRODUCERS_MAX;
+const _: () = assert!(MARKER_ONLY_MAX >= 2 * EVICTED_AT_ONCE);
 /// How many producers outlast an expiry check although their last timestamp has expired. A new
 /// replica or a replay makes all producers of a log look active, and they must not fill it.
 const BACKDATED_MAX: usize = 1_000;
@@ -46,6 +50,8 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     entries: Map<ProducerId, Entry>,
+    /// How many entries have written more than markers.
+    writers: usize,
     transactions: Transactions,
     inherited: InheritedBatches,
     /// The changes of the unwritten batches, in order.
@@ -115,6 +121,7 @@ impl Producers {
             producers.entries.insert(ProducerId(reader.i64()?), Entry::decode(reader)?);
         }
         producers.restore_transactions();
+        producers.recount_writers();
         Ok(producers)
     }
 
@@ -129,6 +136,19 @@ impl Producers {
     #[inline]
     pub(crate) fn count(&self) -> usize {
         self.entries.len()
+    }
+
+    #[inline]
+    pub(crate) fn writer_count(&self) -> usize {
+        self.writers
+    }
+
+    pub(crate) fn is_writer(&self, id: ProducerId) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.is_writer)
+    }
+
+    fn recount_writers(&mut self) {
+        self.writers = self.entries.values().filter(|entry| entry.is_writer).count();
     }
 
     /// Validates a client's batch. Returns the earlier batch if it is a duplicate.
@@ -193,6 +213,7 @@ impl Producers {
                 *entry = *other;
             }
         }
+        self.recount_writers();
     }
 
     /// Whether a transaction that began below `offset` is open.
@@ -251,6 +272,7 @@ impl Producers {
         }
         while let Some(Change { next, producer_id, before }) = self.unwritten.pop_back() {
             let begins = self.transaction_start(producer_id);
+            self.writers -= usize::from(self.is_writer(producer_id));
             match before {
                 Before::Absent => {
                     self.entries.remove(&producer_id);
@@ -264,6 +286,7 @@ impl Producers {
                     }
                 }
             }
+            self.writers += usize::from(self.is_writer(producer_id));
             let begun = self.transaction_start(producer_id);
             if begun != begins {
                 let last_offset = Offset(next.0 - 1);
@@ -295,6 +318,7 @@ impl Producers {
                 }
             }
         }
+        self.recount_writers();
         self.entries.shrink_to(self.entries.len() * 2);
     }
 
@@ -355,6 +379,9 @@ impl Producers {
         let before = entry.append(header, records);
         entry.written_ms = written_ms;
         let begins = entry.transaction_start();
+        if matches!(&before, Before::Entry(old) if old.is_writer != entry.is_writer) {
+            self.writers += 1;
+        }
         let before = if is_known { before } else { Before::Absent };
         let aborted = (begun != begins)
             .then(|| self.transactions.change(header, records, begun, begins))
@@ -373,7 +400,9 @@ impl Producers {
         if self.entries.len() < ENTRIES_MAX {
             return;
         }
-        let idle = self.entries.iter().filter_map(|(id, entry)| Some((entry.idle_since()?, *id)));
+        let spares_writers = self.entries.len() - self.writers > MARKER_ONLY_MAX;
+        let candidates = self.entries.iter().filter(|it| !(spares_writers && it.1.is_writer));
+        let idle = candidates.filter_map(|(id, entry)| Some((entry.idle_since()?, *id)));
         let mut idle: Vec<(i64, ProducerId)> = idle.collect();
         let count = (self.entries.len() - ENTRIES_MAX + EVICTED_AT_ONCE).min(idle.len());
         let Some(last) = count.checked_sub(1) else { return };
@@ -381,6 +410,7 @@ impl Producers {
         for (_, id) in &idle[..count] {
             self.entries.remove(id);
         }
+        self.recount_writers();
         tracing::warn!(count, last_timestamp, "too many producers; evicted the oldest");
     }
 }

@@ -135,7 +135,7 @@ fn describe_producers(
     }
     report.replicas.producer_ids += ids as u64;
     if partition.is_leader() {
-        let (ratio, application) = partition.producer_limit.describe(ids);
+        let (ratio, application) = partition.producer_limit.describe(log.writer_count());
         report.producer_ids.add(application, ratio);
         let timeout_ms = i64::from(cx.setup.config.simple.transaction_max_timeout_ms);
         let late_before_ms = cx.now.wall_ms - timeout_ms - LATE_TRANSACTION_MARGIN_MS;

@@ -16,7 +16,7 @@ use commitlog::PRODUCERS_MAX;
 use records::Batch;
 use shard_messages::ProducerOrigin;
 
-use self::application::{Application, GROUPINGS};
+use self::application::{Application, GROUPINGS, across_hosts};
 use self::heavy_hitters::HeavyHitters;
 use crate::logs::ManagedLog;
 
@@ -44,7 +44,7 @@ pub(super) struct ProducerLimit {
     ledger: Option<Box<Ledger>>,
 }
 
-/// The producer ids of a log.
+/// The producer ids of a log, without those that only have a marker, as after a refused batch.
 #[derive(Clone, Copy)]
 struct Usage<'a> {
     partition: &'a TopicPartition,
@@ -83,7 +83,7 @@ impl ProducerLimit {
         batch: &Batch,
         origin: Option<&ProducerOrigin>,
     ) -> Result<(), String> {
-        if origin.is_none() && log.producer_count() < self.limit {
+        if origin.is_none() && log.writer_count() < self.limit {
             return Ok(());
         }
         self.check_if_new(now, log, batch, origin)
@@ -105,11 +105,11 @@ impl ProducerLimit {
         origin: Option<&ProducerOrigin>,
     ) -> Result<(), String> {
         let header = batch.header();
-        if !header.has_producer_id() || log.producer(header.producer_id).is_some() {
+        if !header.has_producer_id() || log.has_writer(header.producer_id) {
             return Ok(());
         }
         let expiration = base::millis(log.config().log.producer_id_expiration_ms);
-        let usage = Usage { partition: log.partition(), ids: log.producer_count(), expiration };
+        let usage = Usage { partition: log.partition(), ids: log.writer_count(), expiration };
         self.admit(now, usage, origin)
     }
 
@@ -174,17 +174,21 @@ impl Ledger {
         if widest >= GROUPINGS.len() {
             return Some("all applications".to_owned());
         }
-        let mut groupings = GROUPINGS.into_iter().zip(&self.counts).take(widest + 1);
-        let (grouping, _) = groupings.find(|(grouping, counts)| {
-            let threshold = allowance(limit).max(counts.highest() / OFFENDER_RATIO);
-            counts.get(application.key(*grouping)) >= threshold
-        })?;
+        let is_large = |index: usize| {
+            let counts = &self.counts[index];
+            // The ids that are too scattered for this grouping may all be one application's.
+            let largest = counts.highest().max(self.total.saturating_sub(counts.sum()));
+            let threshold = allowance(limit).max(largest / OFFENDER_RATIO);
+            counts.get(application.key(GROUPINGS[index])) >= threshold
+        };
+        // An offender on many hosts may be no larger on each than a small application is.
+        let index = (0..=widest).find(|it| is_large(*it) && is_large(across_hosts(*it)))?;
         let interval = usage.expiration / (limit / TRICKLE_DIVISOR) as u32;
         if now.since(*self.trickled_at.get_or_insert(now)) >= interval {
             self.trickled_at = Some(now);
             return None;
         }
-        Some(application.describe(grouping))
+        Some(application.describe(GROUPINGS[index]))
     }
 
     /// The suspect is the narrowest group with a third of the ids. The counts have no names, so it

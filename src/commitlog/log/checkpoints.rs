@@ -24,6 +24,17 @@ impl Log {
         self.producers.count()
     }
 
+    /// The number of producers that have written more than transaction markers.
+    #[inline]
+    pub fn writer_count(&self) -> usize {
+        self.producers.writer_count()
+    }
+
+    /// Whether [`Log::writer_count`] includes this producer.
+    pub fn has_writer(&self, id: base::ProducerId) -> bool {
+        self.producers.is_writer(id)
+    }
+
     /// Whether [`Log::write_checkpoint`] would start one. A checkpoint also covers the earlier
     /// segments and the leader epochs, so those must be durable.
     pub fn can_write_checkpoint(&self) -> bool {

@@ -115,6 +115,8 @@ pub(super) struct Entry {
     coordinator_epoch: i32,
     epoch: ProducerEpoch,
     count: u8,
+    /// Whether it has written more than markers. No file records this for its earlier epochs.
+    pub(super) is_writer: bool,
 }
 
 impl Default for Entry {
@@ -127,6 +129,7 @@ impl Default for Entry {
             coordinator_epoch: NO_COORDINATOR_EPOCH,
             epoch: ProducerEpoch::NONE,
             count: 0,
+            is_writer: false,
         }
     }
 }
@@ -170,7 +173,7 @@ impl Entry {
                 last_sequence: state.last_sequence,
                 offset_delta: state.offset_delta,
             };
-            entry.count = 1;
+            (entry.count, entry.is_writer) = (1, true);
         }
         entry
     }
@@ -205,6 +208,7 @@ impl Entry {
                 offset_delta: reader.i32()?,
             });
         }
+        entry.is_writer = entry.count > 0;
         Ok(entry)
     }
 
@@ -266,8 +270,10 @@ impl Entry {
             return before;
         }
         let begins = header.is_transactional() && self.transaction_start < 0;
-        let before = if begins || header.producer_epoch != self.epoch {
-            Before::Entry(Box::new(*self))
+        let before = if begins || header.producer_epoch != self.epoch || !self.is_writer {
+            let before = Box::new(*self);
+            self.is_writer = true;
+            Before::Entry(before)
         } else {
             let dropped = (usize::from(self.count) == BATCHES_MAX).then(|| self.batches[0]);
             Before::Batch { dropped, last_timestamp: self.last_timestamp }

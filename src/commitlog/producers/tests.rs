@@ -264,6 +264,54 @@ fn a_replica_of_a_full_log_evicts_only_expired_producers() {
     assert_eq!(producers.count(), BACKDATED_MAX);
 }
 
+fn append_abort(producers: &mut Producers, id: i64, epoch: i16) {
+    let key = records::ControlKey::new(records::ControlType::Abort).write();
+    let value = records::end_transaction_marker(0);
+    let mut builder = BatchBuilder::new(Offset(0), Compression::None)
+        .producer(ProducerId(id), ProducerEpoch(epoch), -1)
+        .transactional()
+        .control();
+    builder.append(&NewRecord { key: Some(&key), value: Some(&value), ..NewRecord::default() });
+    let batch = builder.build();
+    producers.append(0, batch.header(), &batch.record_bytes());
+}
+
+#[test]
+fn a_marker_fences_its_producer_without_making_it_a_writer() {
+    let mut producers = Producers::default();
+    append_abort(&mut producers, 1, 3);
+    producers.written(Offset(1));
+    assert_eq!(verdict(producers.check(&header_of((1, 2), 0, 1))), "epoch 3");
+    for _ in 0..2 {
+        producers.roll_back();
+        assert_eq!((producers.count(), producers.writer_count()), (1, 0));
+        for id in [1, 2] {
+            producers.append(0, &header_of((id, 3), 0, 1), &Bytes::new());
+        }
+        // Under transaction version 2, every marker clears the cached batches.
+        append_abort(&mut producers, 1, 4);
+        assert_eq!(producers.writer_count(), 2);
+    }
+    let mut bytes = Vec::new();
+    producers.encode(&mut bytes);
+    let decoded = Producers::decode(&mut Reader::new(bytes.into()), Offset(0)).unwrap();
+    let loaded = Producers::from_snapshot(Offset(1), producers.states().collect(), 0, 1);
+    producers.expire(1, 1);
+    assert_eq!([decoded, loaded, producers].map(|it| it.writer_count()), [1, 1, 0]);
+}
+
+#[test]
+fn a_flood_of_markers_evicts_no_writer() {
+    let mut producers = Producers::default();
+    producers.append(0, &header_of((0, 0), 0, 1), &Bytes::new());
+    append_abort(&mut producers, 1, 0);
+    let aborted = producers.entries[&ProducerId(1)];
+    producers.entries.extend((2..ENTRIES_MAX as i64).map(|id| (ProducerId(id), aborted)));
+    append_abort(&mut producers, i64::MAX, 0);
+    assert_eq!(producers.count(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
+    assert!(producers.is_writer(ProducerId(0)));
+}
+
 #[test]
 fn snapshots_are_read_and_written_as_kafka_writes_them() {
     for offset in SNAPSHOTS {

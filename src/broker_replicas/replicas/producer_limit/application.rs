@@ -6,6 +6,7 @@ use base::Set;
 use shard_messages::ProducerOrigin;
 
 use super::heavy_hitters::Key;
+use crate::origin_requests::UNATTRIBUTED;
 
 /// How much of a client id makes its pattern, and how much of a principal is shown.
 const TEXT_BYTES_MAX: usize = 256;
@@ -21,6 +22,11 @@ pub(super) const GROUPINGS: [Grouping; 6] = [
     Grouping { client_id: ClientId::Any, has_host: true },
     Grouping { client_id: ClientId::Any, has_host: false },
 ];
+
+/// The index of the grouping that is like this one, but ignores the host.
+pub(super) fn across_hosts(index: usize) -> usize {
+    index + usize::from(GROUPINGS[index].has_host)
+}
 
 /// What the clients of a group have in common besides their principal.
 #[derive(Clone, Copy)]
@@ -58,7 +64,7 @@ impl<'a> Application<'a> {
     /// Names its group, with the client's text escaped.
     pub(super) fn describe(&self, Grouping { client_id, has_host }: Grouping) -> String {
         let Some((origin, pattern)) = &self.0 else {
-            return "clients that do not start at sequence 0".to_owned();
+            return UNATTRIBUTED.to_owned();
         };
         let name = shortened(&origin.principal.name).escape_debug();
         let client_id = match client_id {

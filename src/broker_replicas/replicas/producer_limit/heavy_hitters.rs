@@ -11,6 +11,7 @@ pub(super) type Key = [u64; 2];
 pub(super) struct HeavyHitters {
     counts: Map<Key, usize>,
     highest: usize,
+    sum: usize,
 }
 
 impl HeavyHitters {
@@ -21,6 +22,7 @@ impl HeavyHitters {
         }
         let count = self.counts.entry(key).or_default();
         *count += 1;
+        self.sum += 1;
         self.highest = self.highest.max(*count);
     }
 
@@ -32,6 +34,10 @@ impl HeavyHitters {
         self.highest
     }
 
+    pub(super) fn sum(&self) -> usize {
+        self.sum
+    }
+
     /// Applies a monotonic function to every count.
     pub(super) fn reduce(&mut self, lower: impl Fn(usize) -> usize) {
         self.highest = lower(self.highest);
@@ -39,6 +45,7 @@ impl HeavyHitters {
             *count = lower(*count);
             *count > 0
         });
+        self.sum = self.counts.values().sum();
     }
 }
 

@@ -124,3 +124,33 @@ fn nothing_exceeds_the_reserve() {
     assert!(!leader.admits(None));
     assert_eq!((leader.ids, leader.suspect()), (CEILING, ""));
 }
+
+#[test]
+fn a_small_application_is_spared_beside_scattered_offenders() {
+    let offenders: [Clients; 5] = [
+        |n| client("u", &word(n, 0), 1),
+        |n| client("u", &word(n, 0), n % 41),
+        |n| client("u", "app", n % 41),
+        |n| client("u", "app", n),
+        |n| client("u", &word(n, n % 999), 1),
+    ];
+    for (case, offender) in offenders.into_iter().enumerate() {
+        let mut leader = Leader::inheriting(0);
+        for _ in 0..CEILING / 50 {
+            leader.flood(49, offender);
+            assert!(leader.admits(Some(&client("u", "billing", 99))), "{case}");
+        }
+        assert_eq!(leader.flood(10, offender), 0, "{case}");
+    }
+}
+
+#[test]
+fn many_equal_offenders_are_refused_in_the_narrowest_grouping() {
+    let offenders: [Clients; 2] =
+        [|n| client("u", "app", n % 40), |n| client(&word(n % 40, 0), "app", 1)];
+    for offender in offenders {
+        let mut leader = Leader::inheriting(0);
+        assert_eq!(leader.flood(CEILING, offender), LIMIT);
+        assert!(leader.admits(Some(&client("u", "app", 99))));
+    }
+}

@@ -60,4 +60,11 @@ fn the_limit_names_the_offender_and_spares_others_even_after_a_restart() {
     assert_eq!(flood(&broker, 600..620), 5);
     assert_eq!(send(&broker, "shop", 1_001, 0), Ok(407));
     assert_eq!(send(&broker, "job-8", 8, 0), Ok(8));
+
+    // Producers whose ids have expired are refused together, but their retries are not.
+    assert!((700..705).all(|id| send(&broker, "idle", id, 9).is_ok()));
+    let mut client = Client::open(&broker.address(), &ClientSettings::default()).unwrap();
+    let batch = Batch { producer: (705, 0, 9), ..Batch::default() };
+    let results = [(); 2].map(|()| client.produce(TOPIC, 0, batch.encode().into()).ok());
+    assert_eq!(results, [None, Some(413)]);
 }
