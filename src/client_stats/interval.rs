@@ -7,10 +7,11 @@ use base::{CompactSort, Duration, Instant};
 use protocol::ApiKey;
 
 use crate::counts::{Counter, Counts};
-use crate::name::ClientName;
+use crate::name::{ClientName, is_same_host};
 
 /// Any client with a larger share of the requests than one in this many is among the candidates.
 pub(crate) const CANDIDATES_MAX: usize = 16;
+pub(crate) const HOSTS_MAX: usize = 4;
 pub(crate) const LISTED_MAX: usize = 3;
 
 /// What the clients of a shard have done. They are distinguished by principal and pattern.
@@ -33,7 +34,7 @@ pub struct ClientInterval {
 /// Its figures are lower bounds if the shard has many clients.
 #[derive(Clone, Debug)]
 pub struct BusyClient {
-    /// The name of one of its connections.
+    /// The name of one of its connections, or the id `*` for many light clients of one host.
     pub name: Arc<ClientName>,
     /// Its most frequent API, or ApiVersions if it has only connected.
     pub api: ApiKey,
@@ -54,7 +55,7 @@ pub struct ThrottledClient {
     pub quota: &'static str,
     /// When the delay began.
     pub at: Instant,
-    /// Its longest delay.
+    /// Its longest delay, as far as it has passed.
     pub longest: Duration,
 }
 
@@ -63,6 +64,8 @@ pub struct ThrottledClient {
 pub(crate) struct Draft {
     interval: ClientInterval,
     candidates: Vec<Candidate>,
+    /// The evicted candidates by principal and host, which name the source of a flood of ids.
+    hosts: Vec<Candidate>,
 }
 
 #[derive(Debug)]
@@ -71,20 +74,16 @@ struct Candidate {
     counts: Counts,
     /// Includes that of the candidate which it has replaced, as in the node's table.
     weight: u64,
+    has_several_patterns: bool,
 }
 
 impl Draft {
     pub(crate) fn add(&mut self, name: Arc<ClientName>, counts: Counts) {
         self.interval.requests += counts[Counter::Requests];
         self.interval.connections += counts[Counter::Connections];
-        let (weight, all) = (weight(&counts), &mut self.candidates);
-        if let Some(known) = all.iter_mut().find(|it| is_same_client(&it.name, &name)) {
-            known.counts.add(&counts);
-            known.weight += weight;
-        } else if all.len() < CANDIDATES_MAX {
-            all.push(Candidate { name, counts, weight });
-        } else if let Some(lightest) = all.iter_mut().min_by_key(|it| it.weight) {
-            *lightest = Candidate { name, counts, weight: lightest.weight + weight };
+        if let Some(it) = enter(&mut self.candidates, CANDIDATES_MAX, is_same_client, name, counts)
+        {
+            enter(&mut self.hosts, HOSTS_MAX, is_same_host, it.name, it.counts);
         }
     }
 
@@ -101,6 +100,9 @@ impl Draft {
     }
 
     pub(crate) fn close(&mut self, start: Instant, end: Instant) -> ClientInterval {
+        let hosts = self.hosts.drain(..).filter(|it| it.has_several_patterns);
+        self.candidates
+            .extend(hosts.map(|it| Candidate { name: it.name.with_any_id().into(), ..it }));
         self.candidates.retain(|it| weight(&it.counts) > 0);
         self.candidates.compact_sort_by_key(|it| Reverse(weight(&it.counts)));
         let busiest = self.candidates.drain(..).take(LISTED_MAX).map(|it| {
@@ -116,6 +118,28 @@ impl Draft {
         let busiest = busiest.collect();
         ClientInterval { start, end, busiest, ..std::mem::take(&mut self.interval) }
     }
+}
+
+/// Returns the candidate that had to make room.
+fn enter(
+    all: &mut Vec<Candidate>,
+    limit: usize,
+    is_same: impl Fn(&ClientName, &ClientName) -> bool,
+    name: Arc<ClientName>,
+    counts: Counts,
+) -> Option<Candidate> {
+    let mut new = Candidate { name, weight: weight(&counts), counts, has_several_patterns: false };
+    if let Some(known) = all.iter_mut().find(|it| is_same(&it.name, &new.name)) {
+        known.counts.add(&new.counts);
+        known.weight += new.weight;
+        known.has_several_patterns |= known.name.pattern != new.name.pattern;
+    } else if all.len() < limit {
+        all.push(new);
+    } else if let Some(lightest) = all.iter_mut().min_by_key(|it| it.weight) {
+        new.weight += lightest.weight;
+        return Some(std::mem::replace(lightest, new));
+    }
+    None
 }
 
 fn weight(counts: &Counts) -> u64 {

@@ -39,6 +39,14 @@ impl ClientName {
         let client_id = shortened(client_id, CLIENT_ID_BYTES_MAX);
         Self { principal, client_id, pattern, host, hash }
     }
+
+    /// Stands for several ids of its principal and host. The pattern keeps the hosts apart.
+    pub(crate) fn with_any_id(&self) -> Self {
+        let (principal, host) = (self.principal.clone(), self.host);
+        let pattern = format!("*@{host}").into();
+        let hash = hash((&principal, &pattern, host));
+        Self { principal, client_id: "*".into(), pattern, host, hash }
+    }
 }
 
 /// The software that an ApiVersions request names (KIP-511), if any.
@@ -80,4 +88,8 @@ fn number_length(text: &[u8], starts_word: bool) -> usize {
         return hex;
     }
     text.iter().take_while(|it| it.is_ascii_digit()).count()
+}
+
+pub(crate) fn is_same_host(one: &ClientName, other: &ClientName) -> bool {
+    one.host == other.host && one.principal == other.principal
 }

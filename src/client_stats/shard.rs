@@ -4,6 +4,7 @@
 //! search and no lock. A tally outlives a connection that closes or moves to another shard.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::{Duration, Instant};
@@ -15,8 +16,6 @@ use crate::table::ClientTable;
 
 /// How long a shard holds counts back.
 pub const INTERVAL: Duration = Duration::from_secs(1);
-/// Connections without a request that follow each other more closely may be a flood.
-const PROBE_GAP_MIN: Duration = Duration::from_millis(100);
 /// Any pause ends the turn.
 const TURN_PAUSE: Duration = Duration::from_micros(1);
 
@@ -81,7 +80,7 @@ pub struct ShardClients {
     first: u64,
     tallies_max: usize,
     stage: Stage,
-    /// The start of the latest interval, or the time of a later probe.
+    /// The start of the latest interval.
     start: Instant,
     draft: Draft,
     closed: Option<Box<ClientInterval>>,
@@ -117,33 +116,30 @@ impl ShardClients {
         if handle.is_named() { self.open(now, handle) } else { None }
     }
 
-    /// Counts a connection that has closed without a request. Other brokers and load balancers
-    /// probe an idle node in this way, so an occasional one starts no interval.
+    /// Counts a connection that has closed at once without a request, if there is a flood of them.
+    /// Other brokers and load balancers check a listener in this way, and they are no clients.
     pub fn count_probe(&mut self, now: Instant, handle: &mut Handle) {
-        let is_quiet = self.stage == Stage::Idle && now.since(self.start) >= PROBE_GAP_MIN;
-        if let Some(name) = handle.name.as_ref().filter(|_| is_quiet) {
-            let mut counts = Counts::default();
-            counts[Counter::Connections] = 1;
-            self.start = now;
-            self.table.start(now);
-            self.table.add(now, name, None, &counts);
-        } else if let Some(counts) = self.counts(now, handle) {
+        if self.table.add_probe(now)
+            && let Some(counts) = self.counts(now, handle)
+        {
             counts[Counter::Connections] += 1;
         }
     }
 
-    /// Counts a quota's delay, of which `added` goes beyond the connection's previous one.
+    /// Notes the time for which a quota has delayed a connection so far.
     pub fn throttled(
         &mut self,
         now: Instant,
         handle: &mut Handle,
         quota: &'static str,
-        (delay, added): (Duration, Duration),
+        time: Range<Instant>,
     ) {
-        if let Some((counts, name)) = self.counts(now, handle).zip(handle.name.clone()) {
-            let total = &mut counts[Counter::ThrottledMicros];
-            *total = total.saturating_add(u64::try_from(added.as_micros()).unwrap_or(u64::MAX));
-            self.draft.add_throttled(ThrottledClient { name, quota, at: now, longest: delay });
+        // The tally starts an interval.
+        if self.counts(now, handle).is_some()
+            && let Some(name) = handle.name.clone()
+        {
+            let (at, longest) = (time.start, time.end.since(time.start));
+            self.draft.add_throttled(ThrottledClient { name, quota, at, longest });
         }
     }
 
@@ -206,7 +202,8 @@ impl ShardClients {
     /// Its memory, if each name and each software takes this much.
     #[cfg(test)]
     pub(crate) fn bytes(&self, name: usize, software: usize) -> usize {
-        let listed = crate::interval::CANDIDATES_MAX + 3 * crate::interval::LISTED_MAX;
+        use crate::interval::{CANDIDATES_MAX, HOSTS_MAX, LISTED_MAX};
+        let listed = CANDIDATES_MAX + HOSTS_MAX + 3 * LISTED_MAX;
         (self.tallies.capacity() + listed) * (size_of::<Tally>() + name + software)
     }
 }

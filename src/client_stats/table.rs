@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, Locked};
 
 use crate::counts::{Counter, Counts};
-use crate::name::{ClientName, hash};
+use crate::name::{ClientName, hash, is_same_host};
 use crate::page::{Page, PageRequest, Row};
 use crate::windows::{History, Window};
 
@@ -18,12 +18,16 @@ const SOFTWARE_MAX: usize = 3;
 const PAGE_ROWS: usize = 192;
 /// For this long, only the id of a busier connection replaces a group's example.
 const EXAMPLE_TERM: Duration = Duration::from_secs(10);
+/// In each second, this many connections without a request pass as health checks.
+pub(crate) const PROBES_MAX: u32 = 16;
 
 /// Clones share it.
 #[derive(Clone, Debug)]
 pub struct ClientTable {
     stripes: Arc<[Locked<Stripe>]>,
     started: Arc<Locked<Option<Instant>>>,
+    /// The end of the current second of probes, and their number.
+    probes: Arc<Locked<(Instant, u32)>>,
 }
 
 /// What one level evicts is added to the next, so the totals stay exact.
@@ -63,7 +67,11 @@ struct Entry {
 
 impl Default for ClientTable {
     fn default() -> Self {
-        Self { stripes: (0..STRIPES).map(|_| Locked::default()).collect(), started: Arc::default() }
+        Self {
+            stripes: (0..STRIPES).map(|_| Locked::default()).collect(),
+            started: Arc::default(),
+            probes: Arc::default(),
+        }
     }
 }
 
@@ -85,6 +93,17 @@ impl ClientTable {
     /// No window reaches back beyond the first call.
     pub(crate) fn start(&self, now: Instant) {
         self.started.with(|it| _ = it.get_or_insert(now));
+    }
+
+    /// Counts a probe. Returns whether the node has had too many for health checks.
+    pub(crate) fn add_probe(&self, now: Instant) -> bool {
+        self.probes.with(|(end, count)| {
+            if now >= *end {
+                (*end, *count) = (now + Duration::from_secs(1), 0);
+            }
+            *count = count.saturating_add(1);
+            *count > PROBES_MAX
+        })
     }
 
     pub(crate) fn add(
@@ -147,10 +166,6 @@ impl Stripe {
         let rest = self.rest.iter().map(|it| it.sum(now, window)).filter(|it| !it.is_empty());
         rows.extend(rest.map(|counts| Row { counts, has_several_ids: true, ..Row::default() }));
     }
-}
-
-fn is_same_host(one: &ClientName, other: &ClientName) -> bool {
-    one.host == other.host && one.principal == other.principal
 }
 
 impl<const N: usize> Level<N> {

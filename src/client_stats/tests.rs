@@ -173,7 +173,7 @@ fn a_shard_closes_an_interval_in_slices_and_then_sets_no_timer() {
         let handle = &mut handle(name("ann", &id, number));
         shard.counts(at(5), handle).unwrap().add_request(ApiKey::Metadata, 10);
         let delay = Duration::from_millis(number.into());
-        shard.throttled(at(5), handle, "request_percentage", (delay, delay));
+        shard.throttled(at(5), handle, "request_percentage", at(4)..at(4) + delay);
     }
     assert!(shard.needs_timer());
     assert_eq!(shard.on_time(at(5), 3), Some(at(6)));
@@ -190,13 +190,38 @@ fn a_shard_closes_an_interval_in_slices_and_then_sets_no_timer() {
 }
 
 #[test]
-fn only_frequent_probes_start_an_interval() {
-    let table = ClientTable::default();
-    let mut shard = ShardClients::new(table.clone(), 8, 1);
-    for (second, expected) in [(3, (false, 1)), (6, (false, 2)), (6, (true, 2))] {
-        shard.count_probe(at(second), &mut handle(name("ANONYMOUS", "", 1)));
-        assert_eq!((shard.needs_timer(), total(&table, Counter::Connections)), expected);
+fn a_flood_of_ids_is_one_busy_client() {
+    let mut shard = ShardClients::new(ClientTable::default(), 8, 1);
+    for number in 0..1_000 {
+        let name = match number % 10 {
+            0 | 1 => name("eve", "steady", 1),
+            2 => name("ann", &word(number), number),
+            _ => name("eve", &word(number), 1),
+        };
+        shard.counts(at(5), &mut handle(name)).unwrap().add_request(ApiKey::Metadata, 10);
     }
+    assert_eq!([5, 6].map(|it| shard.on_time(at(it), 8)), [Some(at(6)), None]);
+    let busiest = shard.take_interval().unwrap().busiest;
+    let BusyClient { name, api, requests, .. } = &busiest[0];
+    assert_eq!((&*name.client_id, &*name.principal, *api), ("*", "User:eve", ApiKey::Metadata));
+    assert!((685..=700).contains(requests), "{requests}");
+    assert_eq!((&*busiest[1].name.client_id, busiest[1].requests), ("steady", 200));
+}
+
+#[test]
+fn only_a_flood_of_probes_is_counted_on_any_number_of_shards() {
+    let table = ClientTable::default();
+    let probe = |second| {
+        let mut shard = ShardClients::new(table.clone(), 8, 1);
+        shard.count_probe(at(second), &mut handle(name("ANONYMOUS", "", 1)));
+        let needs_timer = shard.needs_timer();
+        while shard.on_time(at(second), 8).is_some() {}
+        (needs_timer, total(&table, Counter::Connections))
+    };
+    for second in [3, 4] {
+        (0..table::PROBES_MAX).for_each(|_| assert_eq!(probe(second), (false, 0)));
+    }
+    assert_eq!([4, 4, 5].map(probe), [(true, 1), (true, 2), (false, 2)]);
 }
 
 #[test]

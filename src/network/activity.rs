@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use base::Instant;
+use base::{Duration, Instant};
 use client_stats::{ClientName, Counter, Counts, Handle, ShardClients};
 use protocol::{ApiKey, ApiVersionsRequest, ErrorCode, RequestFrame};
 
@@ -12,6 +12,8 @@ use crate::context::Client;
 const EARLY_REQUESTS_MAX: u8 = 2;
 /// A larger ApiVersions request is not decoded for its software.
 const HANDSHAKE_BYTES_MAX: usize = 1 << 10;
+/// A connection that stays silent for longer is no health check.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Why the server has closed a connection.
 #[derive(Clone, Copy, Debug)]
@@ -69,11 +71,17 @@ impl Activity {
         }
     }
 
-    /// The connection has closed, and its last request has run.
-    pub(crate) fn end(mut self, now: Instant, clients: &mut ShardClients, client: &Arc<Client>) {
+    /// The connection has closed after this long a silence, and its last request has run.
+    pub(crate) fn end(
+        mut self,
+        now: Instant,
+        clients: &mut ShardClients,
+        client: &Arc<Client>,
+        silence: Duration,
+    ) {
         if !self.handle.is_named() {
             self.set_name(client);
-            if self.early_requests == 0 {
+            if self.early_requests == 0 && self.failure.is_none() && silence <= PROBE_TIME_MAX {
                 clients.count_probe(now, &mut self.handle);
             } else if let Some(counts) = clients.counts(now, &mut self.handle) {
                 count_opening(counts, self.early_requests);

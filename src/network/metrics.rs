@@ -23,7 +23,7 @@ use unrecorded::Unrecorded;
 
 /// The memory budget keeps requests and unsent responses far below this.
 const TRACES_MAX: usize = 1 << 30;
-/// A request that waits on purpose is slow only if its other stages take this long.
+/// A request that waits on purpose is slow only if it takes this much longer.
 const LONG_POLL_DELAY_MIN: Duration = Duration::from_millis(100);
 /// Without metrics, a shorter wait for admission counts as none.
 const QUEUE_TIME_MIN: Duration = Duration::from_millis(5);
@@ -116,6 +116,13 @@ impl RequestMetrics {
     pub(crate) fn set_append_times(&mut self, trace: Token, times: AppendTimes) {
         if let Some(trace) = self.traces.get_mut(trace) {
             trace.append = Some(times);
+        }
+    }
+
+    /// A long poll has waited on purpose for at most this long.
+    pub(crate) fn limit_wait(&mut self, trace: Token, ms: u32) {
+        if let Some(trace) = self.traces.get_mut(trace) {
+            trace.wait_ms_max = ms;
         }
     }
 

@@ -94,6 +94,8 @@ struct Entry<S> {
     charged_bytes: usize,
     metering: Metering,
     trace: Token,
+    /// For how long it may wait on purpose, if it is a long poll.
+    wait_ms_max: u32,
     /// Parts of it that other shards still have.
     holds: u32,
     /// None once it is answered or its connection is gone.
@@ -305,6 +307,7 @@ impl<S: Default> Server<S> {
             is_closed: true,
         });
         self.listener_counts.of(connection.listener).open -= 1;
+        self.clients.note_mute(now, connection);
         let keep = |index, frame: &Bytes| may_drain && outlives_connection(index, frame);
         let pending = connection.closed(now, &mut self.budget, keep, &mut self.metrics);
         // A request that its client has given up on is among the slowest.
@@ -535,6 +538,7 @@ impl<S: Default> Server<S> {
             charged_bytes,
             metering,
             trace,
+            wait_ms_max: u32::MAX,
             holds: 0,
             state,
         };
@@ -704,9 +708,11 @@ impl<S: Default> Server<S> {
         throttle.time
     }
 
-    /// Makes a Fetch subject to quotas. Returns the limit on its records, if it has one.
-    pub fn start_consumer_fetch(&mut self, request: Token) -> Option<u32> {
+    /// Makes a Fetch subject to quotas, and its time beyond `max_wait_ms` a delay. Returns the
+    /// limit on its records, if it has one.
+    pub fn start_consumer_fetch(&mut self, request: Token, max_wait_ms: i32) -> Option<u32> {
         let entry = self.requests.get_mut(request)?;
+        entry.wait_ms_max = u32::try_from(max_wait_ms).unwrap_or(0);
         entry.metering.start_fetch(&self.quotas, &entry.context)
     }
 
@@ -722,10 +728,21 @@ impl<S: Default> Server<S> {
             && connection.stage() == Stage::Open
         {
             self.clients.count_throttle(now, connection, throttle);
-            let until = now + throttle.time;
-            connection.muted = Some(Mute { quota: throttle.quota, until });
-            self.set_connection_timer(token, until, Timer::Unmute(token));
+            let since = connection.muted.map_or(now, |it| it.since);
+            let mute = Mute { quota: throttle.quota, since, until: now + throttle.time };
+            connection.muted = Some(mute);
+            self.set_connection_timer(token, mute.next_timer(now), Timer::Unmute(token));
         }
+    }
+
+    fn unmute_if_due(&mut self, now: Instant, token: Token) {
+        let connection = self.connections.get_mut(token).expect("it is open");
+        self.clients.note_mute(now, connection);
+        match connection.muted.filter(|it| now < it.until) {
+            Some(it) => self.set_connection_timer(token, it.next_timer(now), Timer::Unmute(token)),
+            None => connection.unmute(now),
+        }
+        self.ready.push_back(token);
     }
 
     /// Closes up to `count` connections that have been idle for `idle_min`, the least recently used
@@ -832,10 +849,7 @@ impl<S: Default> Server<S> {
                     }
                 }
                 Timer::Probation(token) => self.end_probation(now, token, effects),
-                Timer::Unmute(token) => {
-                    self.connections.get_mut(token).expect("it is open").unmute(now);
-                    self.ready.push_back(token);
-                }
+                Timer::Unmute(token) => self.unmute_if_due(now, token),
             }
         }
     }

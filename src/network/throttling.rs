@@ -35,17 +35,23 @@ pub(crate) struct Throttle {
     pub(crate) time: Duration,
 }
 
-impl Throttle {
-    pub(crate) fn quota_name(self) -> &'static str {
-        self.quota.map_or("controller_mutation_rate", Kind::name)
-    }
-}
-
 /// A connection's current [`Throttle`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mute {
     pub(crate) quota: Option<Kind>,
+    pub(crate) since: Instant,
     pub(crate) until: Instant,
+}
+
+impl Mute {
+    pub(crate) fn quota_name(self) -> &'static str {
+        self.quota.map_or("controller_mutation_rate", Kind::name)
+    }
+
+    /// Its end, or when the flight recorder is to learn that it still lasts.
+    pub(crate) fn next_timer(self, now: Instant) -> Instant {
+        self.until.min(now + client_stats::INTERVAL)
+    }
 }
 
 /// The quota state of one request.

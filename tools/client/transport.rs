@@ -106,7 +106,8 @@ impl ClientSettings {
         self.sasl.as_deref()
     }
 
-    pub(crate) fn client_id(&self) -> Option<&str> {
+    /// The configured client id.
+    pub fn client_id(&self) -> Option<&str> {
         self.client_id.as_deref()
     }
 

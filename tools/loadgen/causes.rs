@@ -1,13 +1,15 @@
 //! The spikes on a step's timeline, with their causes from the brokers' flight recordings.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
 use base::CompactSort;
 use client::Session;
-use spikes::{Cause, Explanation, Query, THRESHOLD_MS};
+use spikes::{Cause, Explanation, Query, Spike, THRESHOLD_MS};
 
+use crate::link::CLIENT_ID;
 use crate::marks::{Causes, Mark};
 use crate::results::{Interval, Run, Step, significant};
 
@@ -37,10 +39,13 @@ pub(crate) fn add(session: &Session, run: &mut Run) {
         thread::sleep(RECORDING_LAG);
         recordings = collect().unwrap_or(recordings);
     }
+    let client_id = session.settings().client_id().unwrap_or(CLIENT_ID);
     for step in &mut run.steps {
         let Some(query) = query(step) else { continue };
         let mut causes = Causes::new(spikes::explain(&recordings, &query), &query);
-        causes.add_unrecorded(&step.timeline, slow_ms);
+        // A spike that the list omits also accounts for a delay.
+        let all = spikes::explain(&recordings, &Query { spikes_max: usize::MAX, ..query.clone() });
+        causes.add_unrecorded(&step.timeline, slow_ms, &explained(&all.spikes, &query, client_id));
         step.details.causes = Some(causes);
     }
 }
@@ -61,12 +66,24 @@ fn query(step: &Step) -> Option<Query> {
     Some(Query { range: start..end, threshold_ms: THRESHOLD_MS, spikes_max: SPIKES_MAX })
 }
 
+fn seconds(query: &Query, unix_ms: i64) -> f64 {
+    unix_ms.saturating_sub(query.range.start).max(0) as f64 / 1e3
+}
+
+/// The seconds in which the spikes can have delayed this client.
+fn explained(spikes: &[Spike], query: &Query, client_id: &str) -> Vec<Range<f64>> {
+    let relevant = spikes.iter().filter(|it| {
+        !matches!(it.cause, Cause::Quota | Cause::SlowClient)
+            || it.client_id.as_deref() == Some(client_id)
+    });
+    relevant.map(|it| seconds(query, it.start_ms)..seconds(query, it.end_ms) + AFTERMATH).collect()
+}
+
 impl Causes {
     fn new(Explanation { spikes, omitted, gaps }: Explanation, query: &Query) -> Self {
-        let seconds = |ms: i64| ms.saturating_sub(query.range.start).max(0) as f64 / 1e3;
         let marks = spikes.into_iter().map(|it| Mark {
-            from_seconds: seconds(it.start_ms),
-            to_seconds: seconds(it.end_ms),
+            from_seconds: seconds(query, it.start_ms),
+            to_seconds: seconds(query, it.end_ms),
             delay_ms: it.delay_ms,
             cause: it.cause.name().to_owned(),
             node: Some(it.node),
@@ -78,21 +95,13 @@ impl Causes {
     }
 
     /// Marks the slow intervals that no recorded spike accounts for.
-    fn add_unrecorded(&mut self, timeline: &[Interval], slow_ms: f64) {
-        // An omitted spike may account for them.
-        if self.spikes.len() >= SPIKES_MAX {
-            return;
-        }
+    fn add_unrecorded(&mut self, timeline: &[Interval], slow_ms: f64, explained: &[Range<f64>]) {
         let length = timeline.first().map_or(0.0, |it| it.seconds);
         let mut periods = Vec::<(f64, f64, f64)>::new();
         for interval in timeline {
             let Some(ms) = interval.produce_p99_ms.filter(|ms| *ms >= slow_ms) else { continue };
             let (from, to) = ((interval.seconds - length - ms / 1e3).max(0.0), interval.seconds);
-            if self
-                .spikes
-                .iter()
-                .any(|it| it.from_seconds <= to && from <= it.to_seconds + AFTERMATH)
-            {
+            if explained.iter().any(|it| it.start <= to && from <= it.end) {
                 continue;
             }
             match periods.last_mut().filter(|last| from <= last.1) {
@@ -118,8 +127,6 @@ impl Causes {
 
 #[cfg(test)]
 mod tests {
-    use spikes::Spike;
-
     use super::*;
     use crate::results::Tally;
 
@@ -135,6 +142,16 @@ mod tests {
             sentence: "It synced.".to_owned(),
         };
         let query = Query { range: 50_000..60_000, threshold_ms: 100, spikes_max: 1 };
+        for (cause, id, count) in [
+            (Cause::Quota, "other", 0),
+            (Cause::SlowClient, "other", 0),
+            (Cause::Quota, "own", 1),
+            (Cause::Flood, "other", 1),
+        ] {
+            let spike = Spike { cause, client_id: Some(id.to_owned()), ..spike.clone() };
+            assert_eq!(explained(&[spike], &query, "own").len(), count, "{cause:?} of {id}");
+        }
+        let explained = explained(std::slice::from_ref(&spike), &query, "own");
         let mut causes =
             Causes::new(Explanation { spikes: vec![spike], ..Default::default() }, &query);
         let p99s = [5.0, 800.0, 300.0, 5.0, 5.0, 99.0, 5.0, 200.0, 400.0, 5.0].into_iter();
@@ -142,7 +159,7 @@ mod tests {
             produce_p99_ms: Some(ms),
             ..Interval::new(&Tally::default(), index, Duration::from_secs(1), None)
         }));
-        causes.add_unrecorded(&timeline, 100.0);
+        causes.add_unrecorded(&timeline, 100.0, &explained);
         let expected = [
             "spike at 1.2 s (slow_disk): It synced.",
             "spike at 6.8 s (unknown): The produce p99 reached 400 ms, and the recordings do not \

@@ -102,7 +102,7 @@ fn fetch(
     request: &ShareFetchRequest,
     until: Instant,
 ) -> Result<(), Failure> {
-    let quota_bytes_max = exchange.consumer_bytes_max().max(1);
+    let quota_bytes_max = exchange.start_consumer_fetch(request.max_wait_ms).max(1);
     exchange.count_rack(None);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
     let (epoch, acknowledged) = (request.share_session_epoch, acknowledgements_of!(request));
@@ -169,7 +169,7 @@ fn handle_acknowledge(
 ) -> Result<(), DecodeError> {
     let request: ShareAcknowledgeRequest = frame.body()?;
     let epoch = request.share_session_epoch;
-    exchange.consumer_bytes_max();
+    exchange.start_consumer_fetch(0);
     let member = member_of(exchange, &request.group_id, &request.member_id).and_then(|member| {
         exchange.caches.share_sessions.resume(&member, epoch)?;
         Ok(member)

@@ -511,9 +511,9 @@ impl Exchange<'_> {
         }
     }
 
-    /// Makes a Fetch subject to quotas, and returns the limit on its records.
-    pub fn consumer_bytes_max(&mut self) -> u32 {
-        self.requests.server_mut().start_consumer_fetch(self.id).unwrap_or(u32::MAX)
+    /// Makes a Fetch subject to quotas and notes its wait. Returns the limit on its records.
+    pub fn start_consumer_fetch(&mut self, max_wait_ms: i32) -> u32 {
+        self.requests.server_mut().start_consumer_fetch(self.id, max_wait_ms).unwrap_or(u32::MAX)
     }
 
     /// Whether a consumer is within its quota. If not, its response is to have no partitions.

@@ -64,6 +64,7 @@ pub(crate) struct Trace {
     pub(super) client: Arc<Client>,
     pub(super) append: Option<AppendTimes>,
     pub(super) first_error: ErrorCode,
+    pub(super) wait_ms_max: u32,
     received: Instant,
     admitted: Instant,
     /// This and the next are [`Instant::FAR_FUTURE`] until they are reached.
@@ -88,6 +89,7 @@ impl Trace {
             client: Arc::clone(client),
             append: None,
             first_error: ErrorCode::NONE,
+            wait_ms_max: u32::MAX,
             received,
             admitted,
             responded: Instant::FAR_FUTURE,
@@ -132,10 +134,11 @@ impl Trace {
         Times([queue, rest.saturating_sub(write + sync + isr), write, sync, isr, 0, send, total])
     }
 
-    /// Removes the wait of a long poll from its [times](Self::times).
+    /// Removes the intended wait of a long poll from its [times](Self::times).
     pub(super) fn without_wait(&self, end: Instant, mut times: Times) -> Times {
         if self.kind.is_long_poll() {
             let wait = nanos(self.admitted, self.responded.min(end));
+            let wait = wait.min(u64::from(self.wait_ms_max) * 1_000_000);
             for stage in [Stage::Process, Stage::Total] {
                 times.0[stage as usize] = times.0[stage as usize].saturating_sub(wait);
             }

@@ -75,9 +75,17 @@ impl Clients {
     /// Call this before the connection is muted. Delays that overlap count once.
     pub(super) fn count_throttle(&mut self, now: Instant, of: &mut Connection, throttle: Throttle) {
         let added = (now + throttle.time).since(of.muted.map_or(now, |it| it.until.max(now)));
-        if let Some(clients) = &mut self.0 {
-            let handle = &mut of.activity.handle;
-            clients.throttled(now, handle, throttle.quota_name(), (throttle.time, added));
+        if let Some(counts) = self.counts(now, of) {
+            let total = &mut counts[Counter::ThrottledMicros];
+            *total = total.saturating_add(u64::try_from(added.as_micros()).unwrap_or(u64::MAX));
+        }
+    }
+
+    /// Notes for the flight recorder how long the connection has been muted, if it is.
+    pub(super) fn note_mute(&mut self, now: Instant, of: &mut Connection) {
+        if let (Some(clients), Some(mute)) = (&mut self.0, of.muted) {
+            let time = mute.since..mute.until.min(now);
+            clients.throttled(now, &mut of.activity.handle, mute.quota_name(), time);
         }
     }
 
@@ -136,7 +144,8 @@ impl<S: Default> Server<S> {
             && connection.identity.standing != Standing::Broker
             && let Some(clients) = &mut self.clients.0
         {
-            connection.activity.end(now, clients, &connection.client);
+            let silence = now.since(connection.received_at);
+            connection.activity.end(now, clients, &connection.client, silence);
         }
     }
 

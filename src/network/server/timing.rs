@@ -57,10 +57,19 @@ impl<S> Entry<S> {
     /// Its handler has responded, or its client has gone.
     #[inline(always)]
     pub(super) fn end(&mut self, now: Instant, metrics: &mut RequestMetrics) -> Delivery {
-        if self.is_slow(now) && !self.kind().is_long_poll() {
-            self.ensure_trace(metrics);
+        if self.is_slow(now) {
+            self.end_slow(now, metrics);
         }
         Delivery { kind: Some(self.kind()), trace: self.trace, queued: now, blocked_nanos: 0 }
+    }
+
+    #[inline(never)]
+    fn end_slow(&mut self, now: Instant, metrics: &mut RequestMetrics) {
+        let wait = Duration::from_millis(self.wait_ms_max.into());
+        if !self.kind().is_long_poll() || now.since(self.context.received_at) >= wait + SLOW_MIN {
+            self.ensure_trace(metrics);
+            metrics.limit_wait(self.trace, self.wait_ms_max);
+        }
     }
 
     /// A request that was not admitted at once has a trace already.

@@ -34,8 +34,9 @@ fn every_view_names_a_throttled_client_and_keeps_its_id_as_text() {
     let mut load = bench(dir, &format!("{line} -b {}", broker.address()));
     load.wait_for(" 1 s ");
     let batch = Batch { values: vec![vec![0; 400_000]], ..Batch::default() }.encode();
+    // The delay is recorded for as long as this connection stays open.
+    let mut client = connection::open_as(broker.port(), CLIENT).unwrap();
     await_that("the quota applies", || {
-        let mut client = connection::open_as(broker.port(), CLIENT).unwrap();
         let request = requests::produce("orders", 0, 1, batch.clone());
         client.call_at(8, &request).unwrap().throttle_time_ms > 0
     });

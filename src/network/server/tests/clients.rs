@@ -36,7 +36,7 @@ fn closed_connections_and_changing_ids_are_counted_and_an_idle_server_sleeps() {
         harness.disconnect(socket);
     }
     harness.connect(&[metadata(), Bytes::from_static(b"GET / HTTP/1.0\r\n\r\n")]);
-    let expected = [" [0, 1, 0]", "client [1, 1, 1]", "job [1, 0, 0]", "web-* [3, 2, 0]"];
+    let expected = ["client [1, 1, 1]", "job [1, 0, 0]", "web-* [3, 2, 0]"];
     assert_eq!(listed(&mut harness, &table), expected.map(|it| format!("User:ANONYMOUS {it}")));
     assert_eq!(harness.server.take_client_interval().map(|it| it.requests), Some(5));
     let idle_check = Instant::ZERO + Duration::from_secs(60);
@@ -91,6 +91,22 @@ fn a_handshake_counts_for_the_user_who_then_logs_in() {
             let now = Now { mono: harness.now, wall_ms: 0 };
             harness.server.authenticate(now, None, &mut harness.effects);
         }
+        assert_eq!(listed(&mut harness, &table), expected);
+    }
+}
+
+#[test]
+fn a_connection_without_requests_is_counted_if_it_lingers_or_fails() {
+    let garbage = [Bytes::from_static(b"GET / HTTP/1.0\r\n\r\n")];
+    for (input, seconds, expected) in
+        [(&[][..], 0, None), (&[], 6, Some("[0, 1, 0]")), (&garbage, 0, Some("[0, 1, 1]"))]
+    {
+        let table = ClientTable::default();
+        let mut harness = counting(&table);
+        let socket = harness.connect(input);
+        harness.advance(Duration::from_secs(seconds));
+        harness.disconnect(socket);
+        let expected = Vec::from_iter(expected.map(|it| format!("User:ANONYMOUS  {it}")));
         assert_eq!(listed(&mut harness, &table), expected);
     }
 }

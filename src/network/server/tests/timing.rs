@@ -81,13 +81,52 @@ fn neither_a_long_poll_nor_the_request_behind_it_is_slow() {
     });
 }
 
+#[test]
+fn a_fetch_is_slow_by_its_time_beyond_the_requested_wait() {
+    for (api, poll) in [
+        ("FetchConsumer", frame("c", &FetchRequest::default(), 0)),
+        ("ShareFetch", frame("c", &ShareFetchRequest::default(), 0)),
+    ] {
+        for (wait_ms, delay) in [(-1, Some(300)), (0, Some(300)), (200, Some(100)), (201, None)] {
+            let expected = delay.map(|ms| format!("{api} x1: 0 {ms} 0"));
+            check(std::slice::from_ref(&poll), expected.as_deref().as_slice(), |harness, _| {
+                harness.server.start_consumer_fetch(harness.pending[0].0, wait_ms);
+                harness.advance(DELAY);
+            });
+        }
+    }
+}
+
 fn throttle(harness: &mut Harness, _: SocketId) {
-    let response = CreateTopicsResponse { throttle_time_ms: 300, ..Default::default() };
+    mute(harness, 300);
+    harness.advance(DELAY);
+}
+
+fn mute(harness: &mut Harness, throttle_time_ms: i32) {
+    let response = CreateTopicsResponse { throttle_time_ms, ..Default::default() };
     let response = encode_response::<CreateTopicsRequest>(1, 7, &response).unwrap();
     let (request, _) = harness.pending.pop_front().unwrap();
     harness.server.respond_throttled(harness.now, request, response.into_bytes());
     harness.settle();
-    harness.advance(DELAY);
+}
+
+#[test]
+fn a_mute_is_recorded_while_it_lasts_and_ends_with_its_connection() {
+    let mut harness = Harness::new(64 * MB);
+    harness.server.count_clients_in(Default::default(), 1);
+    let socket = harness.connect(&[frame("admin", &CreateTopicsRequest::default(), 0), metadata()]);
+    harness.settle();
+    mute(&mut harness, 100_000);
+    let recorded_after = |harness: &mut Harness, ms| {
+        harness.advance(Duration::from_millis(ms));
+        let client = harness.server.take_client_interval()?.throttled.pop()?;
+        assert_eq!(client.at, Instant::ZERO);
+        Some(client.longest.as_millis())
+    };
+    assert!(matches!(recorded_after(&mut harness, 5_500), Some(4_000..=5_500)));
+    assert_eq!(harness.started, 1);
+    harness.disconnect(socket);
+    assert_eq!([2_000, 200_000].map(|ms| recorded_after(&mut harness, ms)), [Some(5_500), None]);
 }
 
 #[test]

@@ -71,7 +71,8 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     let is_replica = follower.is_some() && may_replicate(exchange);
     let source = source_of(exchange, request, frame.version);
     let is_exempt = is_replica || matches!(source, FetchSource::Repair);
-    let quota_bytes_max = if is_exempt { u32::MAX } else { exchange.consumer_bytes_max() };
+    let quota_bytes_max =
+        if is_exempt { u32::MAX } else { exchange.start_consumer_fetch(request.max_wait_ms) };
     if !is_exempt {
         exchange.count_rack(request.rack_id.as_deref());
     }
