@@ -55,10 +55,7 @@ fn every_view_names_a_throttled_client_and_keeps_its_id_as_text() {
     broker.kill();
 
     start(dir, "cluster explain --from saved").finish().ok().says(sentence);
-    start(dir, "cluster explain --from run.json")
-        .finish()
-        .fails()
-        .says("not from `cluster report`");
+    start(dir, "cluster explain --from run.json").finish().fails().says("not the recordings.bin");
     start(dir, "bench report run.json --html run.html").finish().ok().says(sentence);
     let html = fs::read_to_string(dir.join("run.html")).unwrap();
     assert!(html.contains("<g class='spike run0'>") && html.contains("&lt;b&gt;greedy"), "{html}");
