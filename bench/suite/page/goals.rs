@@ -157,7 +157,7 @@ mod tests {
         let table = vec![BTreeMap::from([("leader allocations".to_owned(), 7.0)])];
         let result = Measurement { table, ..Measurement::of(31_000.0) };
         store.put("count-produce", "corelane-counted", &result).unwrap();
-        let cells = "31,000 instructions |  |  | ≤ 30,000 instructions | **missed**";
+        let cells = "31,000 instructions |  |  | ≤ 28,000 instructions | **missed**";
         check_line(&store, "leader-instructions", cells);
         let cells = "7.00 allocations |  |  | ≤ 8.00 allocations | met";
         check_line(&store, "leader-allocations", cells);
