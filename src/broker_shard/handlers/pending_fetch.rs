@@ -56,6 +56,8 @@ pub(super) struct StreamedFetch {
     pub(super) received: u32,
     /// Whether it stays pending after a response.
     pub(super) stays_open: bool,
+    /// Whether it has had a response. The owners had recorded its positions by then.
+    pub(super) has_responded: bool,
     /// Whether an owner has changes that no report describes.
     pub(super) has_changes: bool,
     pub(super) pause: Pause,

@@ -166,6 +166,42 @@ fn streams_follow_a_busy_partition_and_keep_their_sessions() {
 }
 
 #[test]
+fn a_move_does_not_return_a_paused_follower_to_the_isr() {
+    let broker = |data_shards| NodeSpec { data_shards, ..NodeSpec::new(true, false) };
+    let specs = [broker(1), broker(2), NodeSpec::new(false, true)];
+    let nodes = [0, 1, 2].map(|index| {
+        // The follower's last request stays open until long after it has left the ISR.
+        let ms = if index == 1 { "300" } else { "5000" };
+        let settings = [
+            ("replica.lag.time.max.ms", ms.to_owned()),
+            ("replica.fetch.wait.max.ms", ms.to_owned()),
+            ("corelane.demotion.mode", "off".to_owned()),
+            ("metadata.max.idle.interval.ms", "100".to_owned()),
+        ];
+        RealNode::new(&specs, index, &[FIRST_DIRECTORY], settings)
+            .with_shard_moves((index == 1).then_some(Duration::from_millis(100)))
+    });
+    let mut cluster = Cluster::of(nodes);
+    let mut faults = FaultPlan::fault_free();
+    faults.network.latency = Delay::us(10_000, 10_000);
+    cluster.world().set_faults(faults);
+    cluster.start_all(2);
+    cluster.create_partitions("t", &[&[1, 0][..]; 6], &[("min.insync.replicas", "2")]);
+    let producer = cluster.connect(1);
+    let write_and_count = |cluster: &mut Cluster, ms| {
+        let pending = cluster.send(producer, VERSION, &ProduceRequest { acks: 1, ..produce(0) });
+        offset_of(cluster.receive(pending));
+        cluster.run_ms(ms);
+        let node = NodeReport::new(cluster.world().reports(1));
+        let counts = node.data.iter().map(|it| (it.replicas.isr_shrinks, it.replicas.isr_expands));
+        counts.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
+    };
+    let [.., (shrinks, expansions)] = [(); 5].map(|()| write_and_count(&mut cluster, 1_000));
+    cluster.world().pause(0, Duration::from_secs(60));
+    assert_eq!(write_and_count(&mut cluster, 4_000), (shrinks + 1, expansions));
+}
+
+#[test]
 fn a_direct_append_does_not_overtake_one_that_the_earlier_owner_forwards() {
     let spec = NodeSpec { data_shards: 4, cores: 5, ..NodeSpec::new(true, true) };
     // A proposal needs a step of the quorum shard.

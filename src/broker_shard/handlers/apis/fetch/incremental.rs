@@ -248,8 +248,10 @@ impl IncrementalFetch {
         }
         if is_enough {
             if readiness == Readiness::IMMEDIATE && self.follow_moves(exchange) {
-                // The new owner has not seen a follower's position yet.
-                return self.send(exchange, false);
+                // Until the first response, no owner may have seen a follower's position. Later,
+                // repeating it would return a stopped follower to the ISR.
+                let is_reread = self.delivery.stream().is_some_and(|it| it.has_responded);
+                return self.send(exchange, is_reread);
             }
             return self.finish(exchange);
         }

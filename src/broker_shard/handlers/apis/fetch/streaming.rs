@@ -26,7 +26,15 @@ pub(super) fn split_forgotten(request: &Fetch) -> (Vec<FetchKey>, Vec<FetchKey>)
 impl StreamedFetch {
     pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, received: u32) -> Self {
         let (wait, stays_open) = (until.since(now), bytes_min > 0);
-        Self { bytes_min, wait, received, stays_open, has_changes: false, pause: Pause::None }
+        Self {
+            bytes_min,
+            wait,
+            received,
+            stays_open,
+            has_responded: false,
+            has_changes: false,
+            pause: Pause::None,
+        }
     }
 }
 
@@ -142,6 +150,7 @@ impl IncrementalFetch {
         }
         let stream = *self.stream();
         self.stream().pause = Pause::None;
+        self.stream().has_responded = true;
         self.wait = Wait { bytes_min: stream.bytes_min, until: exchange.cx.now.mono + stream.wait };
         exchange.set_timer(self.wait.until);
         if stream.has_changes && bytes >= COALESCED_BYTES {
