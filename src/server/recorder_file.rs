@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use node::NodePlan;
-use recording::{FILE_NAME, FileRing};
+use recording::{Event, FILE_NAME, FileRing, Query};
 use rustix::fs::{Advice, Mode, OFlags};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,6 +51,7 @@ fn run(plan: &NodePlan, stopped: &Receiver<()>) {
     let mut save = || {
         let (file, ring) = match &mut opened {
             Some(opened) => opened,
+            None if !path.exists() && !has_joined_cluster(plan) => return Ok(()),
             none => none.insert(open(plan, &path)?),
         };
         ring.save(|position, slot| write(file, position, slot))
@@ -68,6 +69,17 @@ fn run(plan: &NodePlan, stopped: &Receiver<()>) {
         }
         is_stopped = stopped.recv_timeout(SAVE_INTERVAL) != Err(RecvTimeoutError::Timeout);
     }
+}
+
+/// A node that refuses a directory's metadata must leave that directory as it was.
+fn has_joined_cluster(plan: &NodePlan) -> bool {
+    let page = Query::ALL.run(&plan.recorder, plan.config.node_id.0, plan.data_shards, 0);
+    page.entries().unwrap_or_default().iter().any(|entry| match &entry.event {
+        Event::Started | Event::Stopping | Event::Stall { .. } | Event::DiskWait { .. } => false,
+        Event::Request(request) => !request.is_from_node,
+        Event::Load(load) => !load.clients.is_empty(),
+        _ => true,
+    })
 }
 
 fn open(plan: &NodePlan, path: &Path) -> io::Result<(File, FileRing)> {
