@@ -260,7 +260,8 @@ fn budgets(root: &Path) -> Result<(), String> {
     // The build of the step `system`, which includes this program.
     cargo(root, &[&["test", "--quiet", "--no-run"], DEV_BUILD].concat())?;
     let mut command = Command::new(root.join("target/debug/bench"));
-    command.args(["counts", "--requests", "300", "--budgets"]).arg(root.join("bench/budgets.txt"));
+    // With fewer requests, one periodic task can add a tenth to the count of a Fetch.
+    command.args(["counts", "--requests", "1200", "--budgets"]).arg(root.join("bench/budgets.txt"));
     use_optimised_binary(root, &mut command)?;
     succeed(&mut command, "bench counts")
 }
