@@ -59,8 +59,8 @@ fn a_paused_follower_is_in_its_own_recording_and_its_leaders_also_after_a_crash(
 }
 
 fn saved(path: &std::path::Path, node: i32) -> Vec<Event> {
-    let (mut file, recorder) =
-        (fs::File::open(path).expect("it exists"), recording::Recorder::default());
+    let Ok(mut file) = fs::File::open(path) else { return Vec::new() };
+    let recorder = recording::Recorder::default();
     let read = |_, slot: &mut [u8]| file.read_exact(slot).is_ok();
     recording::FileRing::load(recorder.clone(), (blackbox::CLUSTER_ID, node), read);
     let page = recording::Query::ALL.run(&recorder, node, 0, 0);
@@ -74,6 +74,11 @@ fn a_hung_disk_is_recorded_and_readable_while_it_holds_the_recorders_file() {
     }
     let mut broker = Broker::on_faultfs(&[], env!("CARGO_BIN_EXE_faultfs"), 256 << 20);
     let mut client = broker.connection();
+    // An idle node may not have created the file yet.
+    let path = broker.data().join(FILE_NAME);
+    let path = broker.faultfs().path(&path);
+    fs::OpenOptions::new().create(true).append(true).open(&path).expect("creating");
+    await_that("the start is saved", || fs::metadata(&path).is_ok_and(|it| it.len() > 0));
     let [.., disk] = broker.faultfs().wrapper();
     let _paused = Paused::new(disk.parse().unwrap());
     await_that("the wait for the metadata log is recorded", || {
