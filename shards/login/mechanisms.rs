@@ -30,9 +30,14 @@ const CLIENT_HANDLERS: [&str; 3] = [
 /// Rejects a class that no mechanism implements. `key` is a `sasl.*.class` without a prefix.
 pub fn check_class(key: &str, class: &str) -> Result<(), String> {
     let known: &[&str] = match key {
-        SERVER_HANDLER => {
-            &[PLAIN_HANDLER, SCRAM_HANDLER, KERBEROS_HANDLER, oauth::SIGNED, oauth::UNSECURED]
-        }
+        SERVER_HANDLER => &[
+            PLAIN_HANDLER,
+            SCRAM_HANDLER,
+            KERBEROS_HANDLER,
+            oauth::SIGNED,
+            oauth::UNSECURED,
+            config::strimzi::VALIDATOR,
+        ],
         "sasl.login.class" => &LOGINS,
         "sasl.client.callback.handler.class" => &CLIENT_HANDLERS,
         "sasl.login.callback.handler.class" => &oauth::HANDLERS,
@@ -108,7 +113,7 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
 fn check_login_classes(settings: &Settings<'_>) -> Result<(), String> {
     settings.class("sasl.login.class", &LOGINS)?;
     settings.class("sasl.client.callback.handler.class", &CLIENT_HANDLERS)?;
-    oauth::uses_token_endpoint(settings).map(drop)
+    oauth::login_handler(settings).map(drop)
 }
 
 fn unsupported(mechanism: &str) -> String {

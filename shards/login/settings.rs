@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use config::{Pairs, key};
+use config::{Pairs, key, strimzi};
 use sasl::jaas::{self, Module};
 use tls::SystemProperties;
 
@@ -20,6 +20,8 @@ pub(crate) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5Login
 pub(crate) struct Settings<'a> {
     pairs: &'a Pairs,
     pub(crate) java: &'a SystemProperties,
+    /// Reads an environment variable.
+    pub(crate) variable: &'a dyn Fn(&str) -> Option<String>,
     /// `None` for a client.
     pub(crate) listener: Option<&'a str>,
     pub(crate) mechanism: &'a str,
@@ -27,7 +29,7 @@ pub(crate) struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     pub(crate) fn new(pairs: &'a Pairs, java: &'a SystemProperties) -> Self {
-        Self { pairs, java, listener: None, mechanism: "" }
+        Self { pairs, java, variable: &process_variable, listener: None, mechanism: "" }
     }
 
     pub(crate) fn for_listener(self, listener: &'a str) -> Self {
@@ -132,8 +134,14 @@ pub(crate) fn known_class<'a>(
     class: &'a str,
     known: &[&str],
 ) -> Result<&'a str, String> {
-    let relative = class.strip_prefix(PACKAGE).or((class == KERBEROS_MODULE).then_some(class));
+    let is_foreign = |it: &&str| [KERBEROS_MODULE, strimzi::VALIDATOR, strimzi::LOGIN].contains(it);
+    let relative = class.strip_prefix(PACKAGE).filter(|it| !is_foreign(it));
+    let relative = relative.or(Some(class).filter(is_foreign));
     relative.filter(|relative| known.contains(relative)).ok_or_else(|| {
         format!("{what}: {class} is not built in for this use, and Java classes cannot be loaded")
     })
+}
+
+fn process_variable(name: &str) -> Option<String> {
+    Some(std::env::var_os(name)?.to_string_lossy().into_owned())
 }

@@ -1,10 +1,11 @@
 mod configs;
+mod strimzi;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 
 use base::{Instant, Now};
-use sasl::{ClientExchange, ClientStep, Environment, ServerStep, bearer};
+use sasl::{ClientExchange, ClientStep, Environment, ServerMechanism, ServerStep, bearer};
 use tempfile::NamedTempFile;
 
 use super::*;
@@ -45,11 +46,19 @@ fn build(settings: &str, java: &str) -> Result<NodeSasl, LoginError> {
 }
 
 /// The user, or the reason for the failure.
-fn log_in(node: &NodeSasl, mut client: Box<dyn ClientExchange>) -> String {
+fn log_in(node: &NodeSasl, client: Box<dyn ClientExchange>) -> String {
+    log_in_at(&*node.listener("S").unwrap().mechanisms[0].server, client, 1_000_000)
+}
+
+fn log_in_at(
+    server: &dyn ServerMechanism,
+    mut client: Box<dyn ClientExchange>,
+    wall_ms: i64,
+) -> String {
     let Ok(ClientStep::Send(message)) = client.step(b"") else { panic!("the client starts") };
-    let now = Now { mono: Instant::ZERO, wall_ms: 1_000_000 };
+    let now = Now { mono: Instant::ZERO, wall_ms };
     let env = &mut Environment { now, image: None, tokens: &mut Default::default() };
-    let mut exchange = node.listener("S").unwrap().mechanisms[0].server.start();
+    let mut exchange = server.start();
     eventually(|| match exchange.step(env, &message) {
         Ok(ServerStep::Done(_, identity)) => Some(identity.name),
         Ok(_) => None,

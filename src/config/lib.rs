@@ -23,6 +23,7 @@ mod remote_metadata;
 mod resources;
 mod sasl_keys;
 mod settings;
+pub mod strimzi;
 mod tls;
 mod topic;
 mod value;

@@ -8,6 +8,7 @@ use crate::error::ConfigError;
 use crate::key::{Bound, Default, Key, Rule, Type};
 use crate::offset_reset::OffsetReset;
 use crate::quorum;
+use crate::strimzi;
 
 /// Why a class name is rejected.
 pub(crate) const NO_PLUGINS: &str = "Java plugins cannot be loaded";
@@ -92,7 +93,7 @@ pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, ConfigE
             .map(Value::Double)
             .ok_or_else(|| invalid(name, text, "expected a number")),
         Type::String | Type::Password => Ok(Value::Text(trimmed.to_owned())),
-        Type::Class if is_known_class(trimmed) => Ok(Value::Text(trimmed.to_owned())),
+        Type::Class if is_known_class(name, trimmed) => Ok(Value::Text(trimmed.to_owned())),
         Type::Class => Err(invalid(name, text, NO_PLUGINS)),
         Type::List if trimmed.is_empty() => Ok(Value::List(Vec::new())),
         Type::List => {
@@ -114,12 +115,17 @@ pub(crate) fn check_security_plugin(name: &str, base: &str, text: &str) -> Resul
         "security.providers" => "",
         _ => return Ok(()),
     };
-    if java_trim(text) == built_in { Ok(()) } else { Err(invalid(name, text, NO_PLUGINS)) }
+    let class = java_trim(text);
+    if class == built_in || strimzi::is_built_in(base, class) {
+        Ok(())
+    } else {
+        Err(invalid(name, text, NO_PLUGINS))
+    }
 }
 
 /// Kafka's own classes are accepted, so that their keys only cause a warning.
-fn is_known_class(name: &str) -> bool {
-    name.starts_with("org.apache.kafka.")
+fn is_known_class(name: &str, class: &str) -> bool {
+    class.starts_with("org.apache.kafka.") || strimzi::is_built_in(name, class)
 }
 
 /// Trims the white space next to commas. `java_trim` has trimmed both ends of the list.

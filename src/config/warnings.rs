@@ -48,6 +48,7 @@ pub fn warnings(config: &BrokerConfig) -> Vec<String> {
     for (name, value) in config.settings().originals() {
         match status(config, name) {
             Status::Used => details.extend(suspicious_value(name, value)),
+            Status::Unimplemented if crate::strimzi::is_built_in(name, value.trim()) => {}
             Status::Unimplemented => unimplemented.push(name),
             Status::Inactive(reason) => details.push(format!("ignoring {name:?}: {reason}")),
             Status::Unknown => unknown.push(loggable_key(name, value)),

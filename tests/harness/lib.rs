@@ -51,6 +51,7 @@ pub use workspace::{
 /// Java or Maven is missing or fails.
 pub fn prepare_test_caches() -> Result<(), String> {
     kafka::artifact("kafka-clients", kafka::OLD_CLIENT_VERSION)?;
+    kafka::strimzi_oauth_client()?;
     for directory in ["tests/blackbox/java", "tests/crossproof"] {
         kafka::compile(&workspace_root().join(directory))?;
     }

@@ -2,15 +2,15 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use config::Pairs;
 use sasl::jaas::Module;
-use tls::TlsConnector;
-use ureq::Agent;
+use tls::{SystemProperties, TlsConnector};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector as _, TcpConnector};
+use ureq::{Agent, RequestBuilder};
 
 use crate::settings::Settings;
 
@@ -25,10 +25,20 @@ pub(super) enum Endpoint {
     Http(Agent, String),
 }
 
-/// The body and `Authorization` header of a POST request.
-pub(super) struct Form {
-    pub(super) authorization: String,
-    pub(super) body: String,
+/// A GET request, or a POST request if it has a form.
+#[derive(Clone, Default)]
+pub(super) struct Request {
+    pub(super) authorization: Option<String>,
+    pub(super) accepts_json: bool,
+    pub(super) form: Option<String>,
+}
+
+/// Their sum limits the whole request.
+#[derive(Clone, Copy)]
+pub(super) struct Timeouts {
+    pub(super) connect: Duration,
+    pub(super) read: Duration,
+    pub(super) limits_each_read: bool,
 }
 
 impl Endpoint {
@@ -38,12 +48,6 @@ impl Endpoint {
         if settings.java.lists(ALLOWED_URLS, url) == Some(false) {
             return Err(format!("{key} is not in -D{ALLOWED_URLS}"));
         }
-        let tls = match url.split_once(':') {
-            Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
-            Some(("http", _)) => None,
-            Some(("https", _)) => Some(tls_config(settings, jaas)?),
-            _ => return Err(format!("{key}: expected a file, http or https URL")),
-        };
         let timeout = |key| match settings.get(key) {
             Some(_) => settings.parse(key).map(Duration::from_millis),
             None => Ok(DEFAULT_TIMEOUT),
@@ -51,7 +55,32 @@ impl Endpoint {
         let connect = timeout("sasl.login.connect.timeout.ms")?;
         let read = timeout("sasl.login.read.timeout.ms")?;
         // Kafka has these timeouts only for tokens. For keys, only their sum applies to reads.
-        let each_read = (key == TOKEN_URL).then_some(read);
+        let timeouts = Timeouts { connect, read, limits_each_read: key == TOKEN_URL };
+        // As in Kafka, no option turns off the check of a provider's host name.
+        let mut stores = jaas.options.clone();
+        stores.retain(|key, _| {
+            ["ssl.truststore.", "ssl.keystore.", "ssl.key."].iter().any(|it| key.starts_with(it))
+        });
+        Self::at(url, timeouts, &stores, settings.java).map_err(|error| format!("{key}: {error}"))
+    }
+
+    /// `ssl` has the `ssl.*` properties for HTTPS.
+    pub(super) fn at(
+        url: &str,
+        timeouts: Timeouts,
+        ssl: &Pairs,
+        java: &SystemProperties,
+    ) -> Result<Self, String> {
+        let tls = match url.split_once(':') {
+            Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
+            Some(("http", _)) => None,
+            Some(("https", _)) => {
+                Some(tls::client_config_with(ssl, java).map_err(|error| error.to_string())?)
+            }
+            _ => return Err("expected a file, http or https URL".to_owned()),
+        };
+        let Timeouts { connect, read, limits_each_read } = timeouts;
+        let each_read = limits_each_read.then_some(read);
         let config = Agent::config_builder()
             .https_only(url.starts_with("https"))
             .proxy(None)
@@ -66,19 +95,17 @@ impl Endpoint {
         Ok(Self::Http(agent, url.to_owned()))
     }
 
-    /// Reads the file, or sends a GET request, or a POST request with `form`.
-    pub(super) fn read(&self, form: Option<&Form>) -> Result<String, String> {
-        let response = match (self, form) {
+    /// Reads the file, or sends the request.
+    pub(super) fn read(&self, request: &Request) -> Result<String, String> {
+        let response = match (self, &request.form) {
             (Self::File(path), _) => {
                 return text(File::open(path).map_err(|error| format!("{path}: {error}"))?);
             }
-            (Self::Http(agent, url), None) => agent.get(url).call(),
-            (Self::Http(agent, url), Some(form)) => agent
-                .post(url)
-                .header("Authorization", &form.authorization)
-                .header("Accept", "application/json")
+            (Self::Http(agent, url), None) => request.headers(agent.get(url)).call(),
+            (Self::Http(agent, url), Some(form)) => request
+                .headers(agent.post(url))
                 .content_type("application/x-www-form-urlencoded")
-                .send(&form.body),
+                .send(form),
         };
         match response {
             Ok(response) => text(response.into_body().into_reader()),
@@ -89,13 +116,21 @@ impl Endpoint {
     }
 }
 
-/// As in Kafka, no option turns off the check of a provider's host name.
-fn tls_config(settings: &Settings<'_>, jaas: &Module) -> Result<Arc<ClientConfig>, String> {
-    let mut options = jaas.options.clone();
-    options.retain(|key, _| {
-        ["ssl.truststore.", "ssl.keystore.", "ssl.key."].iter().any(|it| key.starts_with(it))
-    });
-    tls::client_config_with(&options, settings.java).map_err(|error| error.to_string())
+impl Request {
+    fn headers<B>(&self, mut builder: RequestBuilder<B>) -> RequestBuilder<B> {
+        if let Some(authorization) = &self.authorization {
+            builder = builder.header("Authorization", authorization);
+        }
+        if self.accepts_json { builder.header("Accept", "application/json") } else { builder }
+    }
+}
+
+pub(super) fn basic_authorization(id: &str, secret: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}")))
+}
+
+pub(super) fn url_encode(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
 fn text(source: impl Read) -> Result<String, String> {

@@ -16,31 +16,52 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 };
 
 /// A provider's public signature keys.
-pub(super) struct KeySet {
+#[derive(Default)]
+pub(crate) struct KeySet {
     /// The usable keys, each with its `kid`.
     keys: Vec<(Value, DecodingKey)>,
     /// A warning for each unusable key.
     pub(super) rejected: Vec<String>,
+    /// The wall-clock time from which the keys must not be used.
+    pub(super) expires_ms: Option<i64>,
+    has_exact_ids: bool,
+}
+
+/// All keys of a JWKS document.
+pub(super) fn published(text: &str) -> Result<Vec<Value>, String> {
+    let document: Value = serde_json::from_str(text).map_err(|it| format!("not JSON: {it}"))?;
+    Ok(document["keys"].as_array().ok_or("not a JSON Web Key Set")?.clone())
 }
 
 impl KeySet {
     /// Skips encryption keys.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let mut set = Self::default();
+        published(text)?.iter().filter(|it| jwk::is_for_signatures(it)).for_each(|it| set.add(it));
+        Ok(set)
+    }
+
+    /// An empty set in which a key replaces an earlier one with its id, and a token without an id
+    /// matches only a key without one.
+    pub(super) fn with_exact_ids() -> Self {
+        Self { has_exact_ids: true, ..Self::default() }
+    }
+
+    pub(super) fn add(&mut self, json: &Value) {
         // Only the first call has an effect.
         PROVIDER.install_default().ok();
-        let document: Value = serde_json::from_str(text).map_err(|it| format!("not JSON: {it}"))?;
-        let keys = document["keys"].as_array().ok_or("not a JSON Web Key Set")?;
-        let mut set = Self { keys: Vec::new(), rejected: Vec::new() };
-        for json in keys.iter().filter(|json| jwk::is_for_signatures(json)) {
-            match jwk::public_key(json) {
-                Ok(key) => set.keys.push((json["kid"].clone(), key)),
-                Err(cause) => {
-                    let id = json["kid"].as_str().unwrap_or_default();
-                    set.rejected.push(format!("tokens of the key {id:?} are rejected: {cause}"));
-                }
-            }
+        if self.has_exact_ids {
+            self.keys.retain(|(id, _)| *id != json["kid"]);
         }
-        Ok(set)
+        match jwk::public_key(json) {
+            Ok(key) => self.keys.push((json["kid"].clone(), key)),
+            Err(cause) => self.reject(json, &cause),
+        }
+    }
+
+    pub(super) fn reject(&mut self, json: &Value, cause: &str) {
+        let id = json["kid"].as_str().unwrap_or_default();
+        self.rejected.push(format!("tokens of the key {id:?} are rejected: {cause}"));
     }
 
     /// The claims of a correctly signed token; `None` if the set has no key for it.
@@ -52,7 +73,11 @@ impl KeySet {
         (validation.validate_exp, validation.validate_aud) = (false, false);
         let mut result = Ok(None);
         for (key_id, key) in &self.keys {
-            if header.kid.as_ref().is_some_and(|id| key_id != id) {
+            if header
+                .kid
+                .as_ref()
+                .map_or(self.has_exact_ids && !key_id.is_null(), |id| key_id != id)
+            {
                 continue;
             }
             if key.family() == header.alg.family()

@@ -5,8 +5,9 @@ mod endpoint;
 mod jwk;
 mod keys;
 mod refresh;
+mod strimzi;
 mod tokens;
 mod validator;
 
-pub(crate) use tokens::{HANDLERS, RETRIEVERS, client, uses_token_endpoint};
+pub(crate) use tokens::{HANDLERS, RETRIEVERS, client, login_handler};
 pub(crate) use validator::{SIGNED, UNSECURED, VALIDATORS, server};

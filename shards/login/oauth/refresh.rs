@@ -9,10 +9,10 @@ use crate::error::{LoginError, LoginErrorKind};
 use crate::settings::Settings;
 
 /// The shortest time between reloads. Unauthenticated clients can request them.
-const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
+pub(super) const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The thread ends when this is dropped. A failed reload keeps the previous value.
-pub(super) struct Refreshed<T> {
+pub(crate) struct Refreshed<T> {
     /// Locked only to copy or replace the pointer.
     latest: Arc<Mutex<(Arc<T>, u64)>>,
     requests: SyncSender<()>,
@@ -26,8 +26,20 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
+    pub(super) fn for_tokens(settings: &Settings<'_>) -> Result<Self, String> {
+        Self::of(settings, "sasl.login.retry.backoff.ms", "sasl.login.retry.backoff.max.ms")
+    }
+
+    pub(super) fn for_keys(settings: &Settings<'_>) -> Result<Self, String> {
+        Self::of(
+            settings,
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        )
+    }
+
     /// `first` and `max` are the keys of the two settings.
-    pub(super) fn of(settings: &Settings<'_>, first: &str, max: &str) -> Result<Self, String> {
+    fn of(settings: &Settings<'_>, first: &str, max: &str) -> Result<Self, String> {
         let (first, max) = (settings.parse::<u64>(first)?.max(1), settings.parse(max)?);
         Ok(Self { first: Duration::from_millis(first), max: Duration::from_millis(max) })
     }
@@ -45,7 +57,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         load: impl Fn() -> Result<(T, Duration), String> + Send + 'static,
     ) -> Result<Self, LoginError> {
         let mut delays = (0..32).map(|it| backoff.delay(it)).take_while(|it| *it <= backoff.max);
-        let (value, mut delay) = loop {
+        let first = loop {
             match load() {
                 Ok(loaded) => break loaded,
                 Err(error) => match delays.next() {
@@ -54,11 +66,22 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
                 },
             }
         };
+        Self::starting_from(first, setting, backoff, RELOAD_INTERVAL_MIN, load)
+    }
+
+    /// Takes the first result of `load` from the caller. Reloads are at least `pause` apart.
+    pub(super) fn starting_from(
+        (value, mut delay): (T, Duration),
+        setting: &'static str,
+        backoff: Backoff,
+        pause: Duration,
+        load: impl Fn() -> Result<(T, Duration), String> + Send + 'static,
+    ) -> Result<Self, LoginError> {
         let latest = Arc::new(Mutex::new((Arc::new(value), 0)));
         let ((requests, receiver), shared) = (sync_channel(1), Arc::clone(&latest));
         let run = move || {
             let mut failures = 0;
-            while wait(&receiver, delay) {
+            while wait(&receiver, pause.max(RELOAD_INTERVAL_MIN), delay) {
                 let loaded = load().inspect_err(|error| {
                     tracing::warn!(setting, ?error, "reload failed; keeping the previous result");
                 });
@@ -86,8 +109,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
 }
 
 /// Waits until a reload is due. Returns false if the value is no longer used.
-fn wait(requests: &Receiver<()>, delay: Duration) -> bool {
-    thread::sleep(RELOAD_INTERVAL_MIN);
-    requests.recv_timeout(delay.saturating_sub(RELOAD_INTERVAL_MIN))
-        != Err(RecvTimeoutError::Disconnected)
+fn wait(requests: &Receiver<()>, pause: Duration, delay: Duration) -> bool {
+    thread::sleep(pause);
+    requests.recv_timeout(delay.saturating_sub(pause)) != Err(RecvTimeoutError::Disconnected)
 }

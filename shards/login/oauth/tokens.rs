@@ -3,22 +3,24 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use sasl::jaas::Module;
 use sasl::{ClientExchange, ClientMechanism, bearer};
 use serde_json::{Value, json};
 
 use super::claims::time_ms;
-use super::endpoint::{Endpoint, Form, TOKEN_URL};
+use super::endpoint::{Endpoint, Request, TOKEN_URL, basic_authorization, url_encode};
 use super::refresh::{Backoff, Refreshed};
+use super::strimzi;
 use crate::error::LoginError;
 use crate::settings::{OAUTH_MODULE, Settings};
 
-pub(crate) const HANDLERS: [&str; 3] = [
+pub(crate) const HANDLERS: [&str; 4] = [
     "oauthbearer.OAuthBearerLoginCallbackHandler",
     "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
     "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+    config::strimzi::LOGIN,
 ];
 pub(crate) const RETRIEVERS: [&str; 3] = [
     "oauthbearer.DefaultJwtRetriever",
@@ -46,7 +48,14 @@ impl ClientMechanism for Client {
 
 pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
-    let (token, prefix) = if uses_token_endpoint(settings)? {
+    let handler = login_handler(settings)?;
+    if handler == Some(config::strimzi::LOGIN) {
+        let options = strimzi::Options { settings, jaas: &jaas };
+        let (extensions, token) = (strimzi::extensions(options)?, strimzi::token(options)?);
+        return Ok(Arc::new(Client { token: Box::new(move || token.latest().0), extensions }));
+    }
+    let uses_endpoint = handler.map_or(settings.get(TOKEN_URL).is_some(), |it| it == HANDLERS[0]);
+    let (token, prefix) = if uses_endpoint {
         (retrieved(settings, &jaas)?, "extension_")
     } else {
         (unsigned(&jaas)?, "unsecuredLoginExtension_")
@@ -56,19 +65,18 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
 }
 
 /// Fails for a login callback handler that is not built in.
-pub(crate) fn uses_token_endpoint(settings: &Settings<'_>) -> Result<bool, String> {
-    let handler = settings.class("sasl.login.callback.handler.class", &HANDLERS)?;
-    Ok(handler.map_or(settings.get(TOKEN_URL).is_some(), |handler| handler == HANDLERS[0]))
+pub(crate) fn login_handler<'a>(settings: &Settings<'a>) -> Result<Option<&'a str>, String> {
+    settings.class("sasl.login.callback.handler.class", &HANDLERS)
 }
 
 fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, LoginError> {
     settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
     let endpoint = Endpoint::new(settings, TOKEN_URL, jaas)?;
     let is_http = matches!(endpoint, Endpoint::Http(..));
-    let form = is_http.then(|| client_credentials(settings, jaas)).transpose()?;
+    let request = if is_http { client_credentials(settings, jaas)? } else { Request::default() };
     let factor: f64 = settings.parse("sasl.login.refresh.window.factor")?;
     let load = move || {
-        let mut token = endpoint.read(form.as_ref())?.trim().to_owned();
+        let mut token = endpoint.read(&request)?.trim().to_owned();
         if is_http {
             let response: Value = serde_json::from_str(&token).unwrap_or_default();
             let found = response["access_token"].as_str().or(response["id_token"].as_str());
@@ -82,34 +90,31 @@ fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, LoginErro
         }
         Ok((token, Duration::from_millis((left_ms * factor.clamp(0.5, 1.0)) as u64)))
     };
-    let backoff =
-        Backoff::of(settings, "sasl.login.retry.backoff.ms", "sasl.login.retry.backoff.max.ms")?;
-    let token = Refreshed::start(TOKEN_URL, backoff, load)?;
+    let token = Refreshed::start(TOKEN_URL, Backoff::for_tokens(settings)?, load)?;
     Ok(Box::new(move || token.latest().0))
 }
 
 /// The request of RFC 6749, section 4.4.
-fn client_credentials(settings: &Settings<'_>, jaas: &Module) -> Result<Form, String> {
+fn client_credentials(settings: &Settings<'_>, jaas: &Module) -> Result<Request, String> {
     let assertions =
         ["file", "private.key.file"].map(|it| format!("sasl.oauthbearer.assertion.{it}"));
     if let Some(key) = assertions.iter().find(|key| settings.get(key).is_some()) {
         return Err(format!("{key}: client assertions are not supported"));
     }
-    let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
     let encodes_header = settings.parse("sasl.oauthbearer.header.urlencode") == Ok(true);
     let get = |key, option| {
         let value = settings.get(key).or(jaas.get(option));
-        let value = value.map(|it| if encodes_header { encode(it) } else { it.to_owned() });
+        let value = value.map(|it| if encodes_header { url_encode(it) } else { it.to_owned() });
         value.ok_or(format!("set {key} or the JAAS option {option}"))
     };
     let id = get("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
     let secret = get("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
-    let pair = format!("{id}:{secret}");
     let scope = settings.get("sasl.oauthbearer.scope").or(jaas.get("scope"));
-    let scope = scope.map(|scope| format!("&scope={}", encode(scope))).unwrap_or_default();
-    Ok(Form {
-        authorization: format!("Basic {}", BASE64_STANDARD.encode(pair)),
-        body: format!("grant_type=client_credentials{scope}"),
+    let scope = scope.map(|scope| format!("&scope={}", url_encode(scope))).unwrap_or_default();
+    Ok(Request {
+        authorization: Some(basic_authorization(&id, &secret)),
+        accepts_json: true,
+        form: Some(format!("grant_type=client_credentials{scope}")),
     })
 }
 

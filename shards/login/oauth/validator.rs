@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::dangerous::insecure_decode_claims;
+use sasl::jaas::Module;
 use sasl::{Environment, Failure, ServerExchange, ServerMechanism, ServerStep, bearer};
 
 use super::claims::ClaimRules;
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, Request};
 use super::keys::KeySet;
-use super::refresh::{Backoff, Refreshed};
-use crate::error::LoginError;
+use super::refresh::{Backoff, RELOAD_INTERVAL_MIN, Refreshed};
+use super::strimzi::{self, JWKS_URI, KeySource, Options, TokenRules};
+use crate::error::{LoginError, LoginErrorKind};
 use crate::settings::{OAUTH_MODULE, Settings};
 
 const HANDLER: &str = "sasl.server.callback.handler.class";
@@ -19,6 +21,7 @@ const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 pub(crate) const SIGNED: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
 pub(crate) const UNSECURED: &str =
     "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+const STRIMZI: &str = config::strimzi::VALIDATOR;
 pub(crate) const VALIDATORS: [&str; 2] =
     ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,50 +31,95 @@ const TOKEN_BYTES_MAX: usize = 64 << 10;
 pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, LoginError> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
     settings.class("sasl.oauthbearer.jwt.validator.class", &VALIDATORS)?;
-    let validator = match (settings.class(HANDLER, &[SIGNED, UNSECURED])?, settings.get(JWKS_URL)) {
-        // Without a handler, Kafka would ignore the keys and accept unsigned tokens.
-        (Some(SIGNED), _) | (None, Some(_)) => {
-            let rules = ClaimRules::signed(settings)?;
-            let endpoint = Endpoint::new(settings, JWKS_URL, &jaas)?;
-            let interval_ms = settings.parse("sasl.oauthbearer.jwks.endpoint.refresh.ms")?;
-            let mut interval = Duration::from_millis(interval_ms);
-            if matches!(endpoint, Endpoint::File(_)) {
-                interval = interval.min(FILE_RELOAD_INTERVAL);
-            }
-            let backoff = Backoff::of(
-                settings,
-                "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
-                "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
-            )?;
-            let previous = RefCell::new(None);
-            let load = move || {
-                let set = KeySet::parse(&endpoint.read(None)?)?;
-                // The first set's rejected keys are reported at startup.
-                if let Some(known) = previous.replace(Some(set.rejected.clone())) {
-                    for warning in set.rejected.iter().filter(|it| !known.contains(it)) {
-                        tracing::warn!("{JWKS_URL}: {warning}");
-                    }
-                }
-                Ok((set, interval))
-            };
-            Validator { rules, keys: Some(Refreshed::start(JWKS_URL, backoff, load)?) }
-        }
+    let options = Options { settings, jaas: &jaas };
+    let handler = settings.class(HANDLER, &[SIGNED, UNSECURED, STRIMZI])?;
+    // Without a handler, Kafka would ignore the keys and accept unsigned tokens.
+    let validator = match (handler, settings.get(JWKS_URL)) {
+        (Some(SIGNED), _) | (None, Some(_)) => Validator::kafka(settings, &jaas)?,
+        (Some(STRIMZI), _) => Validator::strimzi(options)?,
+        (None, None) if strimzi::is_configured(options) => Validator::strimzi(options)?,
         _ => {
             tracing::warn!(
                 listener = settings.listener,
                 "OAUTHBEARER accepts unsigned tokens, so anyone can log in as any user: see \
                  {JWKS_URL}"
             );
-            Validator { rules: ClaimRules::unsecured(&jaas)?, keys: None }
+            Validator {
+                rules: Rules::Kafka(ClaimRules::unsecured(&jaas)?),
+                keys: None,
+                awaits_reload: false,
+            }
         }
     };
     Ok(Box::new(Exchange { validator: Arc::new(validator), missed_at: None }))
 }
 
 struct Validator {
-    rules: ClaimRules,
+    rules: Rules,
     /// `None` for unsigned tokens.
     keys: Option<Refreshed<KeySet>>,
+    /// Whether a requested reload starts soon enough for a login to wait for it.
+    awaits_reload: bool,
+}
+
+enum Rules {
+    Kafka(ClaimRules),
+    Strimzi(TokenRules),
+}
+
+impl Validator {
+    fn kafka(settings: &Settings<'_>, jaas: &Module) -> Result<Self, LoginError> {
+        let rules = Rules::Kafka(ClaimRules::signed(settings)?);
+        let endpoint = Endpoint::new(settings, JWKS_URL, jaas)?;
+        let interval_ms = settings.parse("sasl.oauthbearer.jwks.endpoint.refresh.ms")?;
+        let mut interval = Duration::from_millis(interval_ms);
+        if matches!(endpoint, Endpoint::File(_)) {
+            interval = interval.min(FILE_RELOAD_INTERVAL);
+        }
+        let load = move || Ok((KeySet::parse(&endpoint.read(&Request::default())?)?, interval));
+        let load = logging_rejected_keys(JWKS_URL, load);
+        let keys = Refreshed::start(JWKS_URL, Backoff::for_keys(settings)?, load)?;
+        Ok(Self { rules, keys: Some(keys), awaits_reload: true })
+    }
+
+    fn strimzi(options: Options<'_>) -> Result<Self, LoginError> {
+        let source = KeySource::new(options)?;
+        let rules = Rules::Strimzi(TokenRules::new(options)?);
+        let backoff = Backoff::for_keys(options.settings)?;
+        let KeySource { pause, fails_fast, .. } = source;
+        let load = logging_rejected_keys(JWKS_URI, move || source.load());
+        let first = match load() {
+            Ok(first) => first,
+            Err(error) if fails_fast => {
+                return Err(LoginErrorKind::Provider.error(error).context(JWKS_URI));
+            }
+            Err(error) => {
+                let mut empty = KeySet::default();
+                empty.rejected.push(format!("logins fail until the keys are loaded: {error}"));
+                (empty, Duration::ZERO)
+            }
+        };
+        let keys = Refreshed::starting_from(first, JWKS_URI, backoff, pause, load)?;
+        Ok(Self { rules, keys: Some(keys), awaits_reload: pause <= RELOAD_INTERVAL_MIN })
+    }
+}
+
+/// Logs each key that a reload newly rejects. Those of the first load are reported at startup.
+fn logging_rejected_keys(
+    setting: &'static str,
+    load: impl Fn() -> Result<(KeySet, Duration), String>,
+) -> impl Fn() -> Result<(KeySet, Duration), String> {
+    let previous = RefCell::new(None::<Vec<String>>);
+    move || {
+        let mut previous = previous.borrow_mut();
+        let (is_reload, known) = (previous.is_some(), previous.get_or_insert_default());
+        let (set, interval) = load()?;
+        for warning in set.rejected.iter().filter(|it| is_reload && !known.contains(it)) {
+            tracing::warn!("{setting}: {warning}");
+        }
+        known.clone_from(&set.rejected);
+        Ok((set, interval))
+    }
 }
 
 #[derive(Clone)]
@@ -88,13 +136,17 @@ impl ServerMechanism for Exchange {
 
     fn warnings(&self) -> Vec<String> {
         let Some(keys) = &self.validator.keys else { return Vec::new() };
-        keys.latest().0.rejected.iter().map(|it| format!("{JWKS_URL}: {it}")).collect()
+        let setting = match self.validator.rules {
+            Rules::Kafka(_) => JWKS_URL,
+            Rules::Strimzi(_) => JWKS_URI,
+        };
+        keys.latest().0.rejected.iter().map(|it| format!("{setting}: {it}")).collect()
     }
 }
 
 impl ServerExchange for Exchange {
     fn step(&mut self, env: &mut Environment<'_>, message: &[u8]) -> Result<ServerStep, Failure> {
-        let Validator { rules, keys } = &*self.validator;
+        let Validator { rules, keys, awaits_reload } = &*self.validator;
         if keys.as_ref().is_some_and(|keys| Some(keys.latest().1) == self.missed_at) {
             return Ok(ServerStep::Pending);
         }
@@ -105,17 +157,27 @@ impl ServerExchange for Exchange {
             bearer::parse(message).ok_or("malformed OAUTHBEARER message")?;
         let claims = if let Some(keys) = keys {
             let (set, reloads) = keys.latest();
+            if set.expires_ms.is_some_and(|at| at <= env.now.wall_ms) {
+                // The provider has been failing for a minute or more, so the login does not wait.
+                keys.request_reload();
+                return Err("the signing keys have expired, because reloads fail".into());
+            }
             let claims = set.verify(token)?;
             if claims.is_none() && self.missed_at.replace(reloads).is_none() {
                 keys.request_reload();
-                return Ok(ServerStep::Pending);
+                if *awaits_reload {
+                    return Ok(ServerStep::Pending);
+                }
             }
             claims.ok_or("unknown signing key")?
         } else {
             let claims = insecure_decode_claims(token).ok();
             claims.filter(|_| token.ends_with('.')).ok_or("not an unsigned JWT")?
         };
-        let identity = rules.check(&claims, env.now.wall_ms)?;
+        let identity = match rules {
+            Rules::Kafka(rules) => rules.check(&claims, env.now.wall_ms)?,
+            Rules::Strimzi(rules) => rules.check(token, &claims, env.now.wall_ms)?,
+        };
         if authorization_id.is_some_and(|id| id != identity.name) {
             return Err(Failure::of(&identity.name, "the authorization id is another user"));
         }

@@ -17,6 +17,8 @@ pub const OLD_CLIENT_VERSION: &str = "3.9.1";
 
 /// The release of Aiven's tiered storage plugin.
 const PLUGIN_VERSION: &str = "1.0.0";
+/// The release of Strimzi's OAuth library.
+const STRIMZI_OAUTH_VERSION: &str = "0.17.1";
 const MAVEN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 const LOG4J2_CONFIG: &str = "\
@@ -81,6 +83,18 @@ pub fn artifact(name: &str, version: &str) -> Result<PathBuf, String> {
         fs::rename(download.path().join(&file), partial).map_err(fail)
     })?;
     Ok(jar)
+}
+
+/// The class path entry for the jars of Strimzi's OAuth client.
+///
+/// # Errors
+/// Maven is missing or fails.
+pub fn strimzi_oauth_client() -> Result<PathBuf, String> {
+    let directory = release_directory(&format!("strimzi-oauth-{STRIMZI_OAUTH_VERSION}"));
+    let libraries = directory.join("libs");
+    let artifacts = [("io.strimzi", "kafka-oauth-client", STRIMZI_OAUTH_VERSION)];
+    cache::build_once(&libraries, "", |partial| resolve(&directory, &artifacts, partial))?;
+    Ok(libraries.join("*"))
 }
 
 /// The directory with the jars of Aiven's plugin and its backend for a directory.

@@ -86,6 +86,10 @@ fn check_setting(id: i32, name: &str, value: &str, findings: &mut Findings) -> b
     } else if base == "replica.selector.class" {
         let warning = try_alone(base, value).ok().and_then(|it| it.replica_selector_warning());
         warning.into_iter().for_each(|it| findings.warning(id, format!("Corelane would be {it}")));
+    } else if [config::strimzi::VALIDATOR, config::strimzi::LOGIN].contains(&value) {
+        let text = "the options of Strimzi OAuth are not disclosed, and some, such as \
+            introspection, prevent startup. Run `corelane check FILE` on the node";
+        findings.warning(id, format!("{name}: {text}"));
     } else if base == "sasl.enabled.mechanisms" {
         for mechanism in value.split(',').map(str::trim) {
             if let Err(error) = login::check_mechanism(mechanism) {

@@ -226,6 +226,23 @@ fn node_configs_are_blockers_or_warnings() {
 }
 
 #[test]
+fn only_the_built_in_classes_of_strimzi_pass() {
+    use config::strimzi::{LOGIN, PRINCIPAL_BUILDER, VALIDATOR};
+    let server = "listener.name.a.oauthbearer.sasl.server.callback.handler.class";
+    let over_plain = VALIDATOR.replace("JaasServerOauth", "plain.JaasServerOauthOverPlain");
+    for (key, class, verdict, text) in [
+        (server, VALIDATOR, Yes, "options of Strimzi OAuth are not disclosed"),
+        ("sasl.login.callback.handler.class", LOGIN, Yes, "options of Strimzi OAuth"),
+        ("principal.builder.class", PRINCIPAL_BUILDER, Yes, ""),
+        (server, &over_plain, No, "Java plugin"),
+        (server, LOGIN, No, "Java plugin"),
+        ("principal.builder.class", VALIDATOR, No, "Java plugin"),
+    ] {
+        check(None, |it| it.set(2, &format!("{key}={class}")), verdict, text);
+    }
+}
+
+#[test]
 fn a_node_can_stop_if_min_isr_and_quorum_majority_remain() {
     let cases: &[(Change, Verdict, &str)] = &[
         (|_| {}, Yes, "2 of 3 voters would remain caught up; the node leads"),

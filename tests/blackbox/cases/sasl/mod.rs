@@ -63,7 +63,10 @@ fn properties(broker: &Broker, mechanism: &str, jaas: &str) -> String {
 }
 
 fn java_login(broker: &Broker, clients: &[String]) -> Command {
-    let mut command = quick_java("Login");
+    with_clients(quick_java("Login"), broker, clients)
+}
+
+fn with_clients(mut command: Command, broker: &Broker, clients: &[String]) -> Command {
     for (index, client) in clients.iter().enumerate() {
         command.arg(write(broker, &format!("client-{index}.properties"), client));
     }
