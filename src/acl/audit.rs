@@ -1,4 +1,4 @@
-//! The audit log of authorization decisions.
+//! The audit log of authorization decisions and administrative changes.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,12 +7,44 @@ use base::{AUDIT_LOGGER, Duration, Instant, Locked, LogRateLimiter, Principal};
 use protocol::ApiKey;
 
 use crate::authorizer::Decision;
+use crate::caller::Caller;
 use crate::permission::Permission;
 
 /// One request can name 200,000 resources, whose lines would displace the rest of the log.
 const DENIALS_PER_SECOND_MAX: u32 = 100;
 /// Longer resource names are truncated in the log.
 const NAME_BYTES_MAX: usize = 255;
+/// A longer description of a change is truncated.
+const CHANGE_BYTES_MAX: usize = 1_024;
+/// A line takes no further change once it has this many bytes.
+const LINE_BYTES: usize = 2_048;
+
+/// Logs who asked for the changes that a node has accepted, also without an authorizer. No rate
+/// limit applies, so they share lines: one for each would let a request overflow the log's queue.
+pub fn log_changes(caller: &Caller, api: ApiKey, changes: &mut dyn Iterator<Item = String>) {
+    while let Some(changes) = next_line(changes) {
+        tracing::info!(
+            target: AUDIT_LOGGER,
+            principal = ?caller.principal.to_string(), host = %caller.address.to_canonical(),
+            %api, ?changes,
+            "administrative change"
+        );
+    }
+}
+
+fn next_line(changes: &mut dyn Iterator<Item = String>) -> Option<Vec<String>> {
+    let (mut line, mut bytes) = (Vec::new(), 0);
+    while bytes < LINE_BYTES
+        && let Some(mut change) = changes.next()
+    {
+        if change.len() > CHANGE_BYTES_MAX {
+            change.replace_range(change.floor_char_boundary(CHANGE_BYTES_MAX).., "…");
+        }
+        bytes += change.len();
+        line.push(change);
+    }
+    (!line.is_empty()).then_some(line)
+}
 
 /// Logs decisions: denials at INFO with a rate limit, and grants at DEBUG. Clones share the limit.
 #[derive(Clone, Debug)]
@@ -64,6 +96,15 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_share_bounded_lines_and_none_is_omitted() {
+        let mut changes =
+            (0..10_000).map(|it| format!("delete topic {it}")).chain(["€".repeat(9_999)]);
+        let lines = Vec::from_iter(std::iter::from_fn(|| next_line(&mut changes)));
+        assert!(lines.len() < 100 && lines.iter().all(|it| it.concat().len() < 3_100));
+        assert_eq!(lines.concat().len(), 10_001);
+    }
 
     #[test]
     fn denials_over_the_limit_are_counted_in_the_next_line() {

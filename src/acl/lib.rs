@@ -17,8 +17,10 @@ mod permission;
 mod tests;
 
 pub use access::{Access, Grants};
-pub use audit::AuditLog;
+pub use audit::{AuditLog, log_changes};
 pub use authorizer::Authorizer;
 pub use caller::Caller;
 pub use host::is_subnet;
-pub use permission::{CLUSTER_NAME, Operation, Permission, Resource, WILDCARD, code};
+pub use permission::{
+    CLUSTER_NAME, Operation, Permission, Resource, WILDCARD, code, describe_codes,
+};

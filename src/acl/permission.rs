@@ -100,6 +100,22 @@ impl Resource {
     }
 }
 
+/// Names the operation and the resource type of an ACL, as in `Read on Topic`.
+pub fn describe_codes(operation: i8, resource: i8) -> String {
+    use Resource::*;
+    let types = [Topic, Group, Cluster, TransactionalId, DelegationToken, User];
+    let known = types.iter().flat_map(|it| it.operations()).find(|it| **it as i8 == operation);
+    let operation = match known {
+        Some(known) => format!("{known:?}"),
+        None if operation == code::ALL => "All".to_owned(),
+        None => operation.to_string(),
+    };
+    match types.iter().find(|it| **it as i8 == resource) {
+        Some(known) => format!("{operation} on {known:?}"),
+        None => format!("{operation} on {resource}"),
+    }
+}
+
 /// The set of operations that an ACL allows or denies. Only allowing implies other operations.
 pub(crate) fn covered_operations(operation: i8, is_allow: bool) -> u16 {
     use Operation::*;

@@ -58,6 +58,11 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         waiting.respond(exchange);
         return Ok(());
     }
+    let changes = moves.iter().map(|it| {
+        let path = &exchange.cx.setup.log_directories[usize::from(it.directory)].path;
+        format!("move {} to {}", it.partition, path.display())
+    });
+    crate::audit::log(exchange, changes);
     exchange.wait(Box::new(waiting));
     let moves: Arc<[ReplicaMove]> = moves.into();
     for to in (0..outstanding).map(|to| ShardId(u16::try_from(to).expect("shards are few"))) {

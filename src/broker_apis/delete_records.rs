@@ -7,10 +7,14 @@ use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
+use config::policy::Action;
 use network::{RequestError, descriptor};
+use protocol::delete_records_request::DeleteRecordsTopic;
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
 use shard_messages::DeleteRecords;
+
+use crate::audit;
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(
@@ -22,32 +26,46 @@ pub(crate) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DeleteRecordsRequest = frame.body()?;
     exchange.set_timeout(request.timeout_ms, true);
-    let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let topics = request.topics.into_iter().map(|topic| (check(exchange, &topic.name), topic));
+    let topics = Vec::from_iter(topics);
+    let allowed = topics.iter().filter(|(verdict, _)| verdict.is_ok());
+    audit::log(exchange, allowed.flat_map(|(_, topic)| changes(exchange, topic)));
     fan_out_topics(
         exchange,
-        topics,
-        |exchange, topic, partition| {
-            let route = match is_internal(topic) {
-                _ if !exchange.access().allows(Delete, Topic, topic) => Err(Topic.error()),
-                // Only coordinators delete records of internal topics.
-                true => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
-                false => exchange.cx.locate(topic, PartitionIndex(partition.partition_index)),
-            };
+        topics.into_iter().map(|(verdict, topic)| ((topic.name, verdict), topic.partitions)),
+        |exchange, (topic, verdict), partition| {
+            let index = PartitionIndex(partition.partition_index);
+            let route = verdict.and_then(|()| exchange.cx.locate(topic, index));
             let before = Offset(partition.offset);
             let part = route.map(|(key, owner)| (owner, (key, DeleteRecords { before })));
             (partition.partition_index, part.map_err(Err))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(row, |name, partitions| DeleteRecordsTopicResult {
-                name,
-                partitions,
-                ..Default::default()
+            let topics = outcomes.into_topics(row, |(name, _), partitions| {
+                DeleteRecordsTopicResult { name, partitions, ..Default::default() }
             });
             let response = DeleteRecordsResponse { topics, ..Default::default() };
             exchange.respond::<DeleteRecordsRequest>(&response);
         },
     );
     Ok(())
+}
+
+fn check(exchange: &Exchange<'_>, topic: &str) -> Result<(), ErrorCode> {
+    exchange.access().check(Delete, Topic, topic)?;
+    let exists = exchange.cx.image.is_some_and(|image| image.topic_id(topic).is_some());
+    if exists && exchange.node.config.policies().denials(topic, Action::Trim).next().is_some() {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    // Only coordinators delete records of internal topics.
+    if is_internal(topic) { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(()) }
+}
+
+fn changes(exchange: &Exchange<'_>, topic: &DeleteRecordsTopic) -> impl Iterator<Item = String> {
+    topic.partitions.iter().filter_map(move |it| {
+        exchange.cx.locate(&topic.name, PartitionIndex(it.partition_index)).ok()?;
+        Some(format!("trim {}-{} to offset {}", topic.name, it.partition_index, it.offset))
+    })
 }
 
 fn row(partition_index: i32, result: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {

@@ -18,6 +18,7 @@ use protocol::{
 };
 use shard_messages::typed::FetchOffsets;
 
+use crate::audit;
 use crate::group_lists::{Details, GroupSlices, for_each_slice};
 use crate::group_routing::{GroupRoute, error_reply, send_all, send_to_group};
 use crate::listing::respond_filtered;
@@ -92,6 +93,11 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let denied = take_denied_commits(exchange, &mut request);
+    if request.generation_id_or_member_epoch < 0 && audit::is_from_tool(exchange) {
+        let topics = request.topics.iter();
+        let topics = topics.map(|it| exchange.cx.topic_name(it.topic_id).unwrap_or(&it.name));
+        audit::log_offsets(exchange, "reset", &group, topics);
+    }
     let commit = OffsetCommit::new(request, &mut exchange.cx.mail.spares.groups.commits);
     send_to_group(exchange, &group, commit.with_denied(denied), |exchange, response| {
         exchange.respond::<OffsetCommitRequest>(&response);
@@ -107,6 +113,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
         return Ok(());
     }
     let denied = take_denied_deletions(exchange, &mut request);
+    audit::log_offsets(exchange, "delete", &group, request.topics.iter().map(|it| &*it.name));
     send_to_group(exchange, &group, request, |exchange, mut response| {
         if !response.error_code.is_error() {
             response.topics.extend(denied);
@@ -230,6 +237,9 @@ fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 fn delete_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let access = exchange.access().quiet();
+    let allowed = ids.iter().filter(|id| access.allows(Operation::Delete, Resource::Group, id));
+    audit::log(exchange, allowed.map(|id| format!("delete group {id}")));
     let parts = GroupRoute::to_authorized(exchange, Operation::Delete, ids, |groups_names| {
         DeleteGroupsRequest { groups_names, ..Default::default() }
     });

@@ -11,6 +11,7 @@ use protocol::{
 };
 use txn::{InitProducerId, Producer, Request};
 
+use crate::audit;
 use crate::transactions::{allocate_producer_id, fencing_error, request_producer};
 
 const PRODUCER_FENCED_FIRST_VERSION: i16 = 4;
@@ -41,6 +42,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             respond(exchange, Err(ErrorCode::UNSUPPORTED_VERSION));
         }
         Some(id) => {
+            if audit::is_from_tool(exchange) {
+                audit::log(exchange, [format!("fence the producer of {id}")]);
+            }
             let init = InitProducerId {
                 transactional_id: id.clone(),
                 timeout_ms: request.transaction_timeout_ms,

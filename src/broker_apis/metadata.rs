@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ::metadata::{Image, Partition};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
-use base::{NodeId, PartitionIndex, SortedSet, TopicId};
+use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::Exchange;
@@ -29,6 +29,8 @@ const LISTENER_NOT_FOUND_FIRST_VERSION: i16 = 6;
 const TOPIC_IDS_FIRST_VERSION: i16 = 12;
 /// Encoded topics or partitions that take the memory of one request element.
 const ROWS_PER_ELEMENT: usize = 4;
+/// How long a topic that a policy has refused is not requested again.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(
@@ -79,7 +81,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-/// Starts to create the missing topics, and fails those that the client may not create.
+/// Starts to create the missing topics, and fails those that the client may not create. The
+/// response does not wait for the controller, so only a retry learns of a policy's refusal.
 fn create_missing(exchange: &mut Exchange<'_>, frame: &RequestFrame, entries: &mut [Entry]) {
     let mut missing = Vec::new();
     for entry in entries {
@@ -87,10 +90,16 @@ fn create_missing(exchange: &mut Exchange<'_>, frame: &RequestFrame, entries: &m
             && topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             && let Some(name) = &topic.name
         {
-            if controller::may_create_topic(exchange.access(), name) {
-                missing.push(&**name);
-            } else {
+            if !controller::may_create_topic(exchange.access(), name) {
                 topic.error_code = Resource::Topic.error();
+                continue;
+            }
+            let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, name);
+            if refused_at.is_some() {
+                topic.error_code = ErrorCode::POLICY_VIOLATION;
+            }
+            if refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono) {
+                missing.push(&**name);
             }
         }
     }

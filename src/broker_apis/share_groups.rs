@@ -18,6 +18,7 @@ use protocol::{
 };
 use shard_messages::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 
+use crate::audit;
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};
 use crate::group_routing::send_to_group;
@@ -147,6 +148,7 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
         }
     });
     let denied: Vec<_> = denied.collect();
+    audit::log_offsets(exchange, "reset", &group, request.topics.iter().map(|it| &*it.topic_name));
     send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
         if !response.error_code.is_error() {
             response.responses.extend(denied);
@@ -170,6 +172,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
         ..Default::default()
     });
     let denied: Vec<_> = denied.collect();
+    audit::log_offsets(exchange, "delete", &group, request.topics.iter().map(|it| &*it.topic_name));
     send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
         if !response.error_code.is_error() {
             response.responses.extend(denied);

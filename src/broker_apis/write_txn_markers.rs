@@ -13,6 +13,8 @@ use protocol::{
 };
 use shard_messages::WriteMarker;
 
+use crate::audit;
+
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(
         WriteTxnMarkersRequest, Partitions, Marker,
@@ -25,9 +27,18 @@ pub(crate) const API: Api = Api {
 type Topic<T> = ((WriteMarker, Str), Vec<T>);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: WriteTxnMarkersRequest = frame.body()?;
+    if audit::is_from_tool(exchange) {
+        let changes = topics(request.clone()).map(|((marker, topic), indexes)| {
+            let (verb, id) =
+                (if marker.is_commit { "commit" } else { "abort" }, marker.producer_id.0);
+            format!("{verb} the transaction of producer {id} in {topic} {indexes:?}")
+        });
+        audit::log(exchange, changes);
+    }
     fan_out_topics(
         exchange,
-        topics(frame.body()?),
+        topics(request),
         |exchange, (marker, topic), index| {
             let route = exchange.cx.locate(topic, PartitionIndex(index));
             // Kafka's code for any partition without a local replica.

@@ -8,6 +8,7 @@ use crate::error::ConfigError;
 use crate::key::{self, Default, Key, Type};
 use crate::layers::{self, Layers};
 use crate::listener::Listener;
+use crate::policy;
 use crate::properties::Pairs;
 use crate::sasl_keys::SASL_KEYS;
 use crate::settings;
@@ -138,6 +139,7 @@ pub fn alter_broker(
     }
     let new = apply(old, changes, key_of)?;
     check_broker(layers, scope, &new).map_err(AlterError::invalid_request)?;
+    policy::check_changed(old, &new).map_err(AlterError::invalid_request)?;
     let value_of = |change: &Change<'_>| (change.name.to_owned(), new.get(change.name).cloned());
     Ok(changes.iter().map(value_of).collect())
 }
@@ -150,6 +152,7 @@ pub fn replace_broker(
     new: &Pairs,
 ) -> Result<Altered, AlterError> {
     check_broker(layers, scope, new).map_err(AlterError::invalid_request)?;
+    policy::check_changed(old, new).map_err(AlterError::invalid_request)?;
     let removed = old.keys().filter(|name| !new.contains_key(*name));
     let set = new.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
     Ok(set.chain(removed.map(|name| (name.clone(), None))).collect())

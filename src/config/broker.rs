@@ -566,7 +566,8 @@ impl BrokerConfig {
         (TopicConfig::from_values(&values), ignored)
     }
 
-    pub(crate) fn topic_defaults(&self) -> &TopicValues {
+    /// The values that topics inherit.
+    pub fn topic_defaults(&self) -> &TopicValues {
         &self.topic_defaults
     }
 }

@@ -246,7 +246,7 @@ fn broker_entry(
         name: name.to_owned(),
         value: value.filter(|_| !is_sensitive),
         source: synonyms.first().map_or(Source::Default, |first| first.source),
-        is_read_only: dynamic_key(name).is_none(),
+        is_read_only: dynamic_key(name).is_none() && !crate::policy::is_key(name),
         is_sensitive,
         kind,
         synonyms,

@@ -8,6 +8,7 @@ use crate::checks;
 use crate::error::ConfigError;
 use crate::key::{self, Type, Update};
 use crate::listener::SecurityProtocol;
+use crate::policy::{self, Policies};
 use crate::properties::Pairs;
 use crate::settings;
 use crate::value;
@@ -19,6 +20,7 @@ pub struct Layers {
     cluster: Pairs,
     broker: Pairs,
     current: BrokerConfig,
+    policies: Policies,
     /// The file's advertised and controller listeners, which no dynamic config changes.
     fixed_listeners: Vec<(String, SecurityProtocol)>,
 }
@@ -40,7 +42,8 @@ impl Layers {
                 || file.advertised_listeners.iter().any(|it| it.name == *name)
         });
         let (cluster, broker) = (Pairs::new(), Pairs::new());
-        Layers { file: pairs, cluster, broker, current: file, fixed_listeners }
+        let policies = Policies::default();
+        Layers { file: pairs, cluster, broker, current: file, policies, fixed_listeners }
     }
 
     /// The effective configuration.
@@ -63,6 +66,11 @@ impl Layers {
         &self.broker
     }
 
+    /// The topic policies among the cluster-wide configs.
+    pub fn policies(&self) -> &Policies {
+        &self.policies
+    }
+
     /// Applies the dynamic configs from the metadata. Ignores each invalid or conflicting value and
     /// returns a message for it. The others stay in effect, because falling back to the file's
     /// retention could delete records.
@@ -75,6 +83,7 @@ impl Layers {
             Ok(current) => (self.cluster, self.broker, self.current) = (cluster, broker, current),
             Err(_) => self.alter_one_by_one(cluster, broker, &mut ignored),
         }
+        self.policies = Policies::read(&self.cluster);
         ignored
     }
 
@@ -202,7 +211,7 @@ pub(crate) fn dynamic_key(name: &str) -> Option<&'static key::Key> {
 
 /// Whether a key cannot be set for one broker, because any controller may become the active one.
 pub(crate) fn is_cluster_only(name: &str) -> bool {
-    name.starts_with("corelane.balancer.")
+    name.starts_with("corelane.balancer.") || policy::is_key(name)
 }
 
 /// Whether a dynamic update of the key needs a listener prefix.

@@ -17,6 +17,7 @@ pub mod key;
 mod layers;
 mod listener;
 mod offset_reset;
+pub mod policy;
 pub mod properties;
 mod quorum;
 mod remote_metadata;

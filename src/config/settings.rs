@@ -158,6 +158,9 @@ pub fn unprefixed(name: &str) -> &str {
 
 /// The type of a broker key, including listener-prefixed and dynamic-only ones.
 pub(crate) fn type_of(name: &str) -> Option<Type> {
+    if crate::policy::is_key(name) {
+        return Some(Type::String);
+    }
     let exact = |name: &str| {
         let tables = [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE];
         tables.into_iter().find_map(|table| table.get(name)).map(|key| key.kind)

@@ -118,7 +118,7 @@ fn status(config: &BrokerConfig, name: &str) -> Status {
     if let Some(base) = listener_base(name) {
         return listener_status(config, name, base);
     }
-    if key::BROKER_DYNAMIC.get(name).is_some() {
+    if key::BROKER_DYNAMIC.get(name).is_some() || crate::policy::is_key(name) {
         return inactive("it can only be set dynamically");
     }
     if config.settings().get(name).is_none() {

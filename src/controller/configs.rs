@@ -18,6 +18,7 @@ use protocol::{
 
 use crate::outcome::{code_and_message, too_many_records, v0, versioned};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX, pairs_of};
+use crate::policies::ConfigGuard;
 use crate::safe_stop::PermittedStops;
 use crate::{ApiError, Proposal, loggers, older_nodes};
 
@@ -47,7 +48,8 @@ pub fn incremental_alter_configs(
     let named = resources
         .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
     let (mut new_levels, mut last) = (Arc::clone(log_levels), LastValidation::default());
-    let (records, results) = alter_each(named, |code, name, configs| {
+    let policies = ConfigGuard::new(params, image);
+    let (records, results) = alter_each(policies, named, |code, name, configs| {
         let keys = configs.iter().map(|config| {
             let is_null = config.config_operation != DELETE && config.value.is_none();
             (&*config.name, is_null)
@@ -106,7 +108,8 @@ pub fn alter_configs(
     let named = resources
         .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
     let mut last = LastValidation::default();
-    let (records, results) = alter_each(named, |code, name, configs| {
+    let policies = ConfigGuard::new(params, image);
+    let (records, results) = alter_each(policies, named, |code, name, configs| {
         check_config_keys(configs.iter().map(|config| (&*config.name, config.value.is_none())))?;
         // Kafka alters log levels with the other API only.
         if code == ResourceType::BrokerLogger.code() {
@@ -218,6 +221,7 @@ type Results = Vec<(i8, Str, Result<(), ApiError>)>;
 
 /// Alters each resource independently. Duplicates fail, and too many records fail all resources.
 fn alter_each<'a, C: Copy>(
+    mut policies: ConfigGuard<'_>,
     resources: impl Iterator<Item = (i8, &'a Str, C)> + Clone,
     mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Rejection>,
 ) -> (Vec<VersionedRecord>, Results) {
@@ -231,7 +235,11 @@ fn alter_each<'a, C: Copy>(
             let message = "The request lists this resource twice.";
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
         } else {
-            change(code, name, configs).map(|more| records.extend(more))
+            change(code, name, configs).and_then(|more| {
+                policies.admit(code, name, &more).map_err(Rejection::ByController)?;
+                records.extend(more);
+                Ok(())
+            })
         };
         results.push((code, name.clone(), result));
     }

@@ -31,6 +31,7 @@ mod params;
 mod partition_change;
 mod partitions;
 mod placement;
+mod policies;
 mod producer_ids;
 mod quotas;
 mod reassignments;

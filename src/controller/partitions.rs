@@ -9,6 +9,7 @@ use protocol::{CreatePartitionsRequest, CreatePartitionsResponse, ErrorCode};
 use crate::assignment::{PlacementError, check_manual, new_partition, place_partitions};
 use crate::outcome::{code_and_message, too_many_records, versioned};
 use crate::params::{PARTITIONS_PER_REQUEST_MAX, RECORDS_PER_REQUEST_MAX};
+use crate::policies::PolicyGuard;
 use crate::topics::no_active_broker_message;
 use crate::topics::repeated;
 use crate::{ApiError, MutationQuota, Proposal};
@@ -28,9 +29,11 @@ pub fn create_partitions(
     let wanted = request.topics.iter().filter(|topic| !duplicates.contains(&&topic.name));
     let mut records = Vec::new();
     let limit = check_partition_count(image, wanted.clone());
+    let policies = PolicyGuard::of(image);
     for topic in wanted.clone() {
-        let created =
-            limit.clone().and_then(|()| create(image, random, quota, topic, &mut records));
+        let created = limit
+            .clone()
+            .and_then(|()| create(image, &policies, random, quota, topic, &mut records));
         results.push((topic.name.clone(), created));
     }
     if records.len() > RECORDS_PER_REQUEST_MAX {
@@ -77,6 +80,7 @@ fn check_partition_count<'a>(
 
 fn create(
     image: &Image,
+    policies: &PolicyGuard,
     random: &mut Random,
     quota: &mut MutationQuota<'_>,
     request: &CreatePartitionsTopic,
@@ -108,6 +112,7 @@ fn create(
         );
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
+    policies.check_growth(topic, additional)?;
     quota.take(additional)?;
     let partitions = match &request.assignments {
         Some(assignments) => {

@@ -21,6 +21,7 @@ use crate::assignment::check_manual;
 use crate::outcome::code_and_message;
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, ElectionRules, PartitionChange};
+use crate::policies::PolicyGuard;
 use crate::safe_stop::PermittedStops;
 use crate::{ApiError, Proposal};
 
@@ -36,6 +37,7 @@ pub fn alter_partition_reassignments(
 ) -> bool {
     let (may_resize, mut budget) = (request.allow_replication_factor_change, partitions_max);
     (response.allow_replication_factor_change, response.error_message) = (may_resize, None);
+    let policies = may_resize.then(|| PolicyGuard::of(image));
     let first = response.responses.len().saturating_sub(1);
     for (index, topic) in request.topics.iter().enumerate().skip(first) {
         let name = &topic.name;
@@ -49,7 +51,7 @@ pub fn alter_partition_reassignments(
         results.extend(rest.iter().take(budget).map(|requested| {
             let result = match found {
                 Some((topic, rules)) => {
-                    alter(params, rules, image, topic, requested, may_resize, records)
+                    alter(params, rules, image, topic, requested, policies.as_ref(), records)
                 }
                 None => Err(unknown(format!("There is no topic '{name}'."))),
             };
@@ -119,13 +121,14 @@ fn unknown(message: String) -> ApiError {
     ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
 }
 
+/// The number of replicas can change only with `resizing`, and within its policies.
 pub(crate) fn alter(
     params: &Params,
     rules: ElectionRules,
     image: &Image,
     topic: &Topic,
     requested: &ReassignablePartition,
-    may_resize: bool,
+    resizing: Option<&PolicyGuard>,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
     let (name, index) = (&topic.name, PartitionIndex(requested.partition_index));
@@ -146,10 +149,14 @@ pub(crate) fn alter(
     check_manual(image, &replicas, None)?;
     // During a reassignment, the replication factor is that of its target.
     let current = partition.replicas.len() - partition.removing_replicas.len();
-    if !may_resize && replicas.len() != current {
-        let message =
-            format!("The request forbids going from {current} to {} replica(s).", replicas.len());
-        return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
+    if replicas.len() != current {
+        let count = replicas.len();
+        let policies = resizing.ok_or_else(|| {
+            let message =
+                format!("The request forbids going from {current} to {count} replica(s).");
+            ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
+        })?;
+        policies.check_reassignment(topic, partition, count)?;
     }
     stops.check_reassignment(params, (topic, index), partition, &replicas)?;
     let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);

@@ -32,7 +32,7 @@ fn one_broker() -> Image {
     image_with_brokers(&[(1, None, false)])
 }
 
-fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
+pub(crate) fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic {
         name: name.into(),
         num_partitions,
@@ -41,7 +41,11 @@ fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableT
     }
 }
 
-fn with_config(mut topic: CreatableTopic, name: &str, value: Option<&str>) -> CreatableTopic {
+pub(crate) fn with_config(
+    mut topic: CreatableTopic,
+    name: &str,
+    value: Option<&str>,
+) -> CreatableTopic {
     topic.configs.push(CreatableTopicConfig {
         name: name.into(),
         value: value.map(Into::into),
@@ -50,7 +54,7 @@ fn with_config(mut topic: CreatableTopic, name: &str, value: Option<&str>) -> Cr
     topic
 }
 
-fn assigned(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
+pub(crate) fn assigned(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
     let mut topic = topic(name, -1, -1);
     topic.assignments = assignments
         .iter()

@@ -16,6 +16,7 @@ use protocol::{
 use crate::assignment::{check_manual, new_partition, place_partitions};
 use crate::outcome::{too_many_records, v0, versioned};
 use crate::params::{PARTITIONS_PER_REQUEST_MAX, Params, RECORDS_PER_REQUEST_MAX};
+use crate::policies::{ConfigGuard, PolicyGuard};
 use crate::{ApiError, MutationQuota, Proposal};
 
 /// Handles CreateTopics. Results lack inherited configs until [`describe_created`] adds them.
@@ -102,10 +103,12 @@ fn create_each(
     topics: &[&CreatableTopic],
     records: &mut Vec<VersionedRecord>,
 ) -> Vec<CreatableTopicResult> {
+    let policies = ConfigGuard::new(params, image);
     let create = |topic: &&CreatableTopic| {
         let configs = check_new(params, image, topic);
         let created = configs.and_then(|configs| {
             let partitions = new_partitions(params, image, random, topic)?;
+            policies.check_creation(&topic.name, &configs, &partitions)?;
             quota.take(partitions.len())?;
             Ok((configs, partitions))
         });
@@ -357,8 +360,10 @@ pub fn delete_topics(
             to_delete.insert(topic.id, topic);
         }
     }
+    let policies = PolicyGuard::of(image);
     for (id, topic) in to_delete {
-        let taken = quota.take(topic.partitions.len());
+        let taken =
+            policies.check_deletion(topic).and_then(|()| quota.take(topic.partitions.len()));
         if taken.is_ok() {
             records.push(v0(RemoveTopicRecord { topic_id: id, ..RemoveTopicRecord::default() }));
         }

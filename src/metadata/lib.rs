@@ -49,4 +49,6 @@ pub use topic::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LEADER_UNCHANGED, LeaderRecovery,
     Partition, RESERVED_DIRECTORIES, Topic, ids_of, nodes_of,
 };
-pub use topic_name::{METADATA_TOPIC, TOPIC_NAME_LENGTH_MAX, is_internal_topic, topic_name_error};
+pub use topic_name::{
+    METADATA_TOPIC, TOPIC_NAME_LENGTH_MAX, is_internal_topic, is_system_topic, topic_name_error,
+};

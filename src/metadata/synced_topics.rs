@@ -1,10 +1,10 @@
 //! Which topics sync every record before its acknowledgement (decision 0086).
 
+use crate::topic_name::REMOTE_METADATA_TOPIC;
 use crate::{Configs, Image, Resource, ResourceType, is_internal_topic};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
 const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
-const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 impl Image {
     /// Whether the replicas of a topic sync every record: its `flush.messages` is 1, or it holds

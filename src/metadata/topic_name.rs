@@ -2,6 +2,7 @@
 
 /// The reserved name of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
+pub(crate) const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// The most characters of a name, so that `name-partition` and a suffix fit a file name.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
@@ -9,6 +10,11 @@ pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 #[inline]
 pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
+/// Whether the brokers create this topic for themselves: the coordinators' or tiered storage's.
+pub fn is_system_topic(name: &str) -> bool {
+    is_internal_topic(name) || name == REMOTE_METADATA_TOPIC
 }
 
 /// Why `name` is not a valid topic name, if it is not.

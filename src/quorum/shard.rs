@@ -298,11 +298,11 @@ impl Quorum {
             {
                 self.reply(now, from, QuorumReply::AssignDirectories(false), effects);
             }
-            QuorumRequest::Api(frame, _)
+            QuorumRequest::Api(frame, caller)
                 if matches!(handlers::destination(&frame), Destination::ThisNode) =>
             {
                 // The broker has authorized it.
-                self.handle_locally(now, from, &frame, &acl::Caller::node(), effects);
+                self.handle_locally(now, from, &frame, [&caller, &acl::Caller::node()], effects);
             }
             _ => self.queue.push(PendingRequest::internal(now.mono, from, body)),
         }
@@ -318,7 +318,11 @@ impl Quorum {
             let from = Requester::Client(id);
             match handlers::destination(&frame) {
                 Destination::Raft(mut request) => {
-                    request.listener = Some(self.listeners.context(id).client.listener.clone());
+                    let client = &self.listeners.context(id).client;
+                    request.listener = Some(client.listener.clone());
+                    if self.driver.is_leader() {
+                        handlers::audit::log_voter_change(&frame, || client.caller());
+                    }
                     self.driver.on_request(now, from, request);
                 }
                 Destination::Controller if self.is_active() => {
@@ -326,7 +330,7 @@ impl Quorum {
                 }
                 Destination::Controller | Destination::ThisNode => {
                     let caller = self.listeners.context(id).client.caller();
-                    self.handle_locally(now, from, &frame, &caller, effects);
+                    self.handle_locally(now, from, &frame, [&caller; 2], effects);
                 }
             }
         }
@@ -352,17 +356,20 @@ impl Quorum {
         }
     }
 
+    /// Runs the request of `caller` with the permissions of `authority`.
     fn handle_locally(
         &mut self,
         now: Now,
         from: Requester,
         frame: &RequestFrame,
-        caller: &acl::Caller,
+        [caller, authority]: [&acl::Caller; 2],
         effects: &mut Effects<Message>,
     ) {
         let has_caught_up = self.publisher.image().is_some();
+        let old_levels = self.handlers.log_levels().clone();
         let response =
-            self.handlers.handle_locally(now, &self.driver, has_caught_up, frame, caller);
+            self.handlers.handle_locally(now, &self.driver, has_caught_up, frame, authority);
+        handlers::audit::log_levels(caller, &old_levels, self.handlers.log_levels());
         self.publish_log_levels(effects);
         self.reply(now, from, QuorumReply::Api(response), effects);
     }
@@ -526,7 +533,7 @@ impl Quorum {
                     Requester::Client(_) | Requester::Loopback { .. },
                     QuorumRequest::Api(frame, caller),
                 ) => {
-                    self.handle_locally(now, request.from, frame, caller, effects);
+                    self.handle_locally(now, request.from, frame, [caller; 2], effects);
                 }
                 _ => self.queue.push(request),
             }

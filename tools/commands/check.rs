@@ -7,6 +7,7 @@ mod collect;
 mod facts;
 mod findings;
 mod migration;
+mod policies;
 mod settings;
 mod stopping;
 #[cfg(test)]
@@ -103,7 +104,10 @@ fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
         migration::describe(facts, &mut findings);
         match node {
             Some(id) => stopping::check(facts, id, Outages::Block, &mut findings),
-            None => migration::check(facts, &mut findings),
+            None => {
+                migration::check(facts, &mut findings);
+                policies::check(facts, &mut findings);
+            }
         }
     }
     findings

@@ -120,7 +120,9 @@ impl Changes {
 
 /// Whether brokers know this config, but describe it only while it is set.
 pub(crate) fn is_unlisted(key: &str) -> bool {
-    UNLISTED.contains(&key) || config::key::CORELANE.get(key).is_some()
+    UNLISTED.contains(&key)
+        || config::key::CORELANE.get(key).is_some()
+        || config::policy::is_key(key)
 }
 
 pub(crate) fn describe(session: &mut Session, resource: ConfigResource<'_>) -> Result<Configs> {

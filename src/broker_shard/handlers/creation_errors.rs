@@ -1,4 +1,4 @@
-//! Why recent automatic topic creations failed, for the status of streams groups.
+//! Why recent automatic topic creations failed, for Metadata and the status of streams groups.
 
 use base::{Duration, Instant, SortedMap};
 
@@ -23,6 +23,10 @@ impl CreationErrors {
             self.0.remove(&oldest.unwrap_or_default());
         }
         self.0.insert(topic.to_owned(), (now, error.chars().take(MESSAGE_CHARS_MAX).collect()));
+    }
+
+    pub(super) fn forget(&mut self, is_obsolete: fn(&str) -> bool) {
+        self.0.retain(|_, (_, message)| !is_obsolete(message));
     }
 
     pub(super) fn get(&self, now: Instant, topic: &str) -> Option<(Instant, &str)> {

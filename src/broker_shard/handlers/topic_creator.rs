@@ -1,6 +1,8 @@
 //! The CreateTopics requests of automatic topic creation. They belong to the shard and not to the
 //! client request that triggered them.
 
+use std::sync::Arc;
+
 use acl::Caller;
 use base::{Duration, Instant};
 use broker_replicas::context::Context;
@@ -10,6 +12,7 @@ use broker_replicas::topics::{
 use bytes::Bytes;
 use config::{BrokerConfig, RemoteMetadataTopic};
 use io_api::Tuning;
+use metadata::{Configs, ResourceType};
 use network::PeerResponse;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::create_topics_response::CreatableTopicResult;
@@ -29,11 +32,17 @@ const VERSION: i16 = *CreateTopicsRequest::VERSIONS.end();
 pub struct TopicCreator {
     queue: CreationQueue,
     errors: CreationErrors,
+    /// The cluster-wide configs, with the topic policies, under which `errors` were last read.
+    cluster_configs: Option<Arc<Configs>>,
 }
 
 impl TopicCreator {
     pub(super) fn new(tuning: Tuning) -> Self {
-        Self { queue: CreationQueue::new(tuning), errors: CreationErrors::default() }
+        Self {
+            queue: CreationQueue::new(tuning),
+            errors: CreationErrors::default(),
+            cluster_configs: None,
+        }
     }
 
     /// The topics count against the quota of `client_id`.
@@ -85,6 +94,17 @@ impl TopicCreator {
         self.errors.get(now, topic).map(|(_, message)| message)
     }
 
+    /// When a policy last refused `topic`, unless the policies or defaults have changed since.
+    pub fn refused_at(&mut self, cx: &Context<'_>, topic: &str) -> Option<Instant> {
+        let current = cx.image?.configs_of(ResourceType::Broker, "");
+        if self.cluster_configs.as_ref() != current {
+            self.cluster_configs = current.cloned();
+            self.errors.forget(is_of_policy);
+        }
+        let (at, message) = self.errors.get(cx.now.mono, topic)?;
+        is_of_policy(message).then_some(at)
+    }
+
     /// Whether the last request failed to create `topic`.
     pub fn has_failed(&self, topic: &str) -> bool {
         self.queue.has_failed(topic)
@@ -112,6 +132,11 @@ impl TopicCreator {
         let frame = frame.expect("the newest version carries everything");
         cx.request_quorum(QuorumRequest::Api(frame, caller));
     }
+}
+
+/// The code does not tell, because a batch with too many partitions gets the same one.
+fn is_of_policy(error: &str) -> bool {
+    error.split_once(": ").is_some_and(|(_, it)| it.starts_with(config::policy::MESSAGE_PREFIX))
 }
 
 fn exists(result: &CreatableTopicResult) -> bool {

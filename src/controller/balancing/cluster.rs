@@ -132,7 +132,7 @@ pub(super) fn write(
     let partition_index = name.partition.0;
     let requested = ReassignablePartition { partition_index, replicas, ..Default::default() };
     let rules = ElectionRules::of(params, image, topic);
-    reassignments::alter(params, rules, image, topic, &requested, false, records)
+    reassignments::alter(params, rules, image, topic, &requested, None, records)
 }
 
 fn resource_of(resource: &ConfigResource) -> Resource {

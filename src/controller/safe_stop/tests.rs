@@ -107,7 +107,8 @@ impl Cluster {
         let topic = image.topic(TOPIC).unwrap();
         let (rules, records) = (ElectionRules::of(params, image, topic), &mut Vec::new());
         let requested = ReassignablePartition { replicas, ..Default::default() };
-        crate::reassignments::alter(params, rules, image, topic, &requested, true, records)
+        let resizing = Some(&crate::policies::PolicyGuard::of(image));
+        crate::reassignments::alter(params, rules, image, topic, &requested, resizing, records)
     }
 
     fn set_min_isr(

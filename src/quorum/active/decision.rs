@@ -51,9 +51,14 @@ impl Decision {
 
     /// Makes the last step pass its result through `change`.
     pub(crate) fn map(self, change: impl FnOnce(Encoded) -> Encoded + 'static) -> Self {
+        self.and_then(|result| Self::Done(change(result)))
+    }
+
+    /// Continues with the steps that `next` derives from the result.
+    pub(crate) fn and_then(self, next: impl FnOnce(Encoded) -> Self + 'static) -> Self {
         match self {
-            Self::Pending(size, step) => Self::Pending(size, Box::new(|| step().map(change))),
-            Self::Done(result) => Self::Done(change(result)),
+            Self::Pending(size, step) => Self::Pending(size, Box::new(|| step().and_then(next))),
+            Self::Done(result) => next(result),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use acl::{Access, AuditLog, Authorizer};
+use acl::{Access, AuditLog, Authorizer, Caller};
 use base::{LogLevels, Now, Principal, Random};
 use controller::{Params, Route};
 use metadata::Image;
@@ -52,6 +52,10 @@ impl WriteContext<'_> {
     pub(super) fn access(&self) -> Access<'_> {
         let access = Access::new(self.authorizer, &self.principal, self.address);
         access.audited(self.audit, self.now.mono, self.api)
+    }
+
+    pub(super) fn caller(&self) -> Caller {
+        Caller { principal: self.principal.clone(), address: self.address }
     }
 
     /// The image including uncommitted records.

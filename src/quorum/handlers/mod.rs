@@ -4,6 +4,7 @@
 //! A standby has no such value, so it cannot run one. The records and the response go together to
 //! [`ActiveController::submit`], which releases the response only after the commit.
 
+pub(crate) mod audit;
 mod context;
 mod describe;
 mod safe_stop;
@@ -222,7 +223,7 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
             api.denial(frame).map(Decision::respond).map(Outcome::Decision)
         }
         (_, Handler::WriteAcls { write, .. }) if cx.authorizer.is_enforced() => {
-            write(cx, frame).map(Outcome::Decision)
+            write(cx, frame).map(|it| Outcome::Decision(audit::logged(cx, it)))
         }
         (
             _,
@@ -231,15 +232,21 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
             | Handler::WriteAcls { disabled: handle, .. },
         ) => handle(&mut cx.local(), frame).map(Decision::respond).map(Outcome::Decision),
         (
-            _,
+            api,
             Handler::Write(handle)
             | Handler::WriteTokens(handle)
             | Handler::WriteOrNode { write: handle, .. }
             | Handler::WriteOrRead { write: handle, .. },
-        ) => handle(cx, frame).map(Outcome::Decision),
+        ) => {
+            let decision = handle(cx, frame)?;
+            // The other APIs are those of nodes, such as heartbeats.
+            let decision = if api.is_forwarded() { audit::logged(cx, decision) } else { decision };
+            Ok(Outcome::Decision(decision))
+        }
         (api, Handler::Raft(codec)) if api.is_forwarded() => {
             // Reject a malformed request here, where the error cannot close a broker's connection.
             let _ = (codec.decode_request)(frame)?;
+            audit::log_voter_change(frame, || cx.caller());
             Ok(Outcome::Raft(RaftRequest::new(codec, frame.clone())))
         }
         (api, Handler::Raft(_)) => Err(format!("{} cannot be forwarded", api.key)),

@@ -16,7 +16,7 @@ use protocol::{
 };
 
 use super::context::{LocalContext, WriteContext};
-use super::{describe, safe_stop};
+use super::{audit, describe, safe_stop};
 use crate::active::RECORDS_PER_TURN;
 use crate::active::decision::Decision;
 use crate::raft_driver::wire::{self, Codec};
@@ -338,10 +338,13 @@ fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
 }
 
 fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    write_authorized(cx, frame, |cx, request| {
+    let old_levels = cx.log_levels.clone();
+    let result = write_authorized(cx, frame, |cx, request| {
         let image = cx.driver.timeline().applied();
         controller::incremental_alter_configs(cx.params, image, cx.log_levels, cx.route, request)
-    })
+    });
+    audit::log_levels(&cx.caller(), &old_levels, cx.log_levels);
+    result
 }
 
 fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
@@ -365,8 +368,15 @@ fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Write
 
 fn update_features(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let (image, level) = (cx.image().clone(), cx.driver.raft().kraft_version());
-    let raise =
-        &mut |level, validate_only| cx.driver.upgrade_kraft_version(cx.now, level, validate_only);
+    let caller = cx.caller();
+    let raise = &mut |new, validate_only: bool| {
+        let result = cx.driver.upgrade_kraft_version(cx.now, new, validate_only);
+        if result.is_ok() && !validate_only && new != level {
+            let change = format!("set feature {} to {new}", metadata::KRAFT_VERSION.name);
+            acl::log_changes(&caller, cx.api, &mut [change].into_iter());
+        }
+        result
+    };
     let version = QuorumVersion { level, raise };
     write(frame, |request| controller::update_features(cx.params, &image, version, request))
 }

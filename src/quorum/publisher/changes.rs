@@ -135,7 +135,7 @@ fn compare_configs<'a>(
 ) {
     for (key, value) in new.configs(resource).into_iter().flat_map(|configs| configs.iter()) {
         if old.config(resource, key) != Some(value) {
-            let value = if is_sensitive(resource.resource_type, key) { "[hidden]" } else { value };
+            let value = loggable_value(resource.resource_type, key, value);
             events.push(Event::Config { resource: resource.clone(), key, value: Some(value) });
         }
     }
@@ -152,10 +152,15 @@ fn has_original_replicas(reassigning: &Partition, new: &Partition) -> bool {
     original.clone().count() == new.replicas.len() && original.all(|id| new.has_replica(*id))
 }
 
-/// An unknown or listener-prefixed key may hold a secret too.
-fn is_sensitive(resource_type: ResourceType, name: &str) -> bool {
+/// Hides a password. An unknown or listener-prefixed key may hold a secret too.
+pub(crate) fn loggable_value<'a>(
+    resource_type: ResourceType,
+    name: &str,
+    value: &'a str,
+) -> &'a str {
     let key = match resource_type {
         ResourceType::Topic => key::TOPIC.get(name),
+        ResourceType::Broker if config::policy::is_key(name) => return value,
         ResourceType::Broker => {
             [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE].iter().find_map(|it| it.get(name))
         }
@@ -163,7 +168,7 @@ fn is_sensitive(resource_type: ResourceType, name: &str) -> bool {
         ResourceType::ClientMetrics => key::CLIENT_METRICS.get(name),
         ResourceType::BrokerLogger => None,
     };
-    key.is_none_or(|key| key.kind == Type::Password)
+    if key.is_none_or(|key| key.kind == Type::Password) { "[hidden]" } else { value }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Publishes the committed metadata image and the partition placement to the data shards.
 
-mod changes;
+pub(crate) mod changes;
 mod demotions;
 mod history;
 mod placement;

@@ -51,6 +51,7 @@ mod mixed;
 mod monitoring;
 mod perf;
 mod platform;
+mod policies;
 mod procedures;
 mod python;
 mod quorum;

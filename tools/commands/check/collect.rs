@@ -120,6 +120,11 @@ fn node_configs(result: &DescribeConfigsResult) -> Configs {
     let default = Source::Default.protocol_number();
     for entry in result.configs.iter().filter(|it| it.config_source != default) {
         let name = entry.name.to_string();
+        // A policy has no effect anywhere else.
+        let is_cluster_wide = entry.config_source == Source::DynamicDefaultBroker.protocol_number();
+        if config::policy::is_key(&name) && !is_cluster_wide {
+            continue;
+        }
         match &entry.value {
             Some(value) => drop(configs.visible.insert(name, value.to_string())),
             None => configs.hidden.extend(entry.is_sensitive.then_some(name)),
@@ -195,13 +200,15 @@ fn topic_configs(result: &DescribeConfigsResult) -> QueryResult<TopicConfigs> {
     let min_isr = result.configs.iter().find(|it| *it.name == *MIN_ISR);
     let min_isr = min_isr.and_then(|it| it.value.as_ref()?.parse().ok());
     let own = Source::Topic.protocol_number();
-    let overrides = result.configs.iter().filter(|it| it.config_source == own);
+    let [overrides, inherited] = [true, false].map(|is_own| {
+        let all = result.configs.iter().filter(|it| (it.config_source == own) == is_own);
+        all.filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))).collect()
+    });
     Ok(TopicConfigs {
         min_isr: min_isr
             .ok_or_else(|| QueryError::permanent(format!("{MIN_ISR} is not described")))?,
-        overrides: overrides
-            .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
-            .collect(),
+        overrides,
+        inherited,
     })
 }
 

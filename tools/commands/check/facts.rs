@@ -80,6 +80,8 @@ pub(super) struct TopicConfigs {
     /// As the bootstrap broker applies it.
     pub(super) min_isr: usize,
     pub(super) overrides: Pairs,
+    /// The other values, as the bootstrap broker applies them.
+    pub(super) inherited: Pairs,
 }
 
 #[derive(Clone, Debug)]

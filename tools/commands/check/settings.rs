@@ -113,12 +113,12 @@ fn unsupported_reason(name: &str, base: &str, value: &str) -> Option<String> {
         _ if is_plugin(base) && !value.is_empty() => {
             let result = try_alone(base, value).and_then(|_| login::check_class(base, value));
             let result = result.and_then(|()| tls::check_supported(&pair(base, value)));
-            result.err().map(|_| {
-                format!(
-                    "{name}={value} is a Java plugin, which Corelane cannot load. Remove it or \
-                     use a built-in alternative"
-                )
-            })
+            let advice = match config::policy::replaces(base) {
+                true => "Replace it with corelane.topic.policy.NAME; see docs/policies.md",
+                false => "Remove it or use a built-in alternative",
+            };
+            let text = "is a Java plugin, which Corelane cannot load";
+            result.err().map(|_| format!("{name}={value} {text}. {advice}"))
         }
         _ => tls::check_supported(&pair(base, value)).err(),
     }

@@ -26,7 +26,8 @@ fn healthy() -> Facts {
     };
     let all = vec![1, 2, 3];
     let partition = Partition { index: 0, condition: None, replicas: all.clone(), isr: all };
-    let configs = Ok(TopicConfigs { min_isr: 2, overrides: Pairs::new() });
+    let inherited = pairs("retention.ms=-1");
+    let configs = Ok(TopicConfigs { min_isr: 2, overrides: Pairs::new(), inherited });
     let voters = [1, 2, 3].map(|id| Voter { id, is_caught_up: true }).to_vec();
     Facts {
         cluster_id: "id".into(),
@@ -208,6 +209,7 @@ fn node_configs_are_blockers_or_warnings() {
         ("metric.reporters=com.example.A", Yes, "warning   node 2: metric.reporters"),
         ("replica.selector.class=com.example.A", Yes, "consumers will read from leaders"),
         ("create.topic.policy.class.name=org.apache.kafka.A", Yes, "would be ignored"),
+        ("alter.config.policy.class.name=com.example.A", No, "with corelane.topic.policy.NAME"),
         ("sasl.enabled.mechanisms=PLAIN,OWN", Yes, "with OWN would not start"),
     ] {
         check(None, |it| it.set(2, setting), verdict, text);
@@ -319,4 +321,26 @@ fn only_a_cluster_with_kafka_nodes_gets_a_migration_verdict() {
     ] {
         assert_eq!(conclusion(&facts, node, verdict), expected);
     }
+}
+
+#[test]
+fn every_topic_that_breaks_a_policy_is_listed() {
+    let key = "corelane.topic.policy.p";
+    for (clause, verdict, text) in [
+        ("replicas=3; deny=delete", Yes, "ok        policies: no checked topic"),
+        ("replicas<=2", Yes, "warning   policies: 'p' requires replicas<=2: t (3), t1 (3)"),
+        ("partitions>=2", Yes, "t9 (1)"),
+        ("retention.ms<=5", Yes, "t (no limit)"),
+        ("deny=create", Yes, "'p' denies creation: t, t1"),
+        ("replicas>3", No, "'p' is malformed"),
+    ] {
+        let change = |it: &mut Facts| {
+            let topic = it.topic().clone();
+            it.topics.extend((1..=9).map(|number| (format!("t{number}"), topic.clone())));
+            it.set(2, &format!("{key}=topics=*; {clause}"));
+        };
+        check(None, change, verdict, text);
+    }
+    let hide = |it: &mut Facts| it.process(2).configs.as_mut().unwrap().hidden.extend([key.into()]);
+    check(None, hide, Yes, "node 2: this release does not enforce");
 }

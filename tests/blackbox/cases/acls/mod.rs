@@ -114,6 +114,9 @@ fn denied_parts_of_a_request_change_nothing_and_are_audited() {
         cluster.nodes[0].await_log(r#"name="u\nINFO forged" api=Metadata rule=DenyAcl"#);
         cluster.nodes[1]
             .await_log(r#"denied principal="User:alice" host=127.0.0.1 operation=Create"#);
+        cluster.nodes[1].await_log(
+            r#""User:alice" host=127.0.0.1 api=CreateTopics changes=["create topic t"]"#,
+        );
     }
 }
 

@@ -1,0 +1,183 @@
+use std::sync::Arc;
+
+use base::Random;
+use metadata::ResourceType::{Broker, Topic};
+use metadata::{Image, ResourceType};
+use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use protocol::create_partitions_request::CreatePartitionsTopic;
+use protocol::create_topics_request::CreatableTopic;
+use protocol::delete_topics_request::DeleteTopicState;
+use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use protocol::{
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest,
+    alter_configs_request,
+};
+
+use crate::tests::harness::{after, image_with_brokers, params};
+use crate::tests::{assigned, topic, with_config};
+use crate::{MutationQuota, Proposal, Route};
+
+const OK: ErrorCode = ErrorCode::NONE;
+const REFUSED: ErrorCode = ErrorCode::POLICY_VIOLATION;
+const POLICY: &str = "corelane.topic.policy.p";
+
+struct Cluster(Image);
+
+impl Cluster {
+    /// Topic `t` has one partition on `replicas`, and is older than the policy.
+    fn new(replicas: &[i32], policy: &str) -> Self {
+        let mut it = Self(image_with_brokers(&[1, 2, 3, 4, 5].map(|id| (id, None, false))));
+        assert_eq!(it.create(assigned("t", &[(0, replicas)]), false), OK);
+        assert_eq!(it.alter(&[(Broker, "", POLICY, Some(policy))]), [OK]);
+        it
+    }
+
+    fn apply<R>(&mut self, proposal: Proposal<R>) -> R {
+        self.0 = after(&self.0, &proposal.records);
+        proposal.response
+    }
+
+    fn create(&mut self, topic: CreatableTopic, validate_only: bool) -> ErrorCode {
+        let request =
+            CreateTopicsRequest { topics: vec![topic], validate_only, ..Default::default() };
+        let random = &mut Random::new(self.0.topics().len() as u64);
+        let quota = &mut MutationQuota::default();
+        let proposal = crate::create_topics(&params(), &self.0, random, quota, &request);
+        self.apply(proposal).topics[0].error_code
+    }
+
+    fn alter(&mut self, changes: &[(ResourceType, &str, &str, Option<&str>)]) -> Vec<ErrorCode> {
+        let resources = changes.iter().map(|&(kind, name, key, value)| AlterConfigsResource {
+            resource_type: kind.code(),
+            resource_name: name.into(),
+            configs: vec![AlterableConfig {
+                name: key.into(),
+                config_operation: value.is_none().into(),
+                value: value.map(Into::into),
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let levels = &mut Arc::default();
+        let proposal =
+            crate::incremental_alter_configs(&params(), &self.0, levels, Route::Direct, &request);
+        self.apply(proposal).responses.iter().map(|it| it.error_code).collect()
+    }
+
+    fn grow(&mut self, count: i32) -> ErrorCode {
+        let (name, assignments) = ("t".into(), None);
+        let topics = vec![CreatePartitionsTopic { name, count, assignments, ..Default::default() }];
+        let request = CreatePartitionsRequest { topics, ..Default::default() };
+        let quota = &mut MutationQuota::default();
+        let proposal = crate::create_partitions(&self.0, &mut Random::new(1), quota, &request);
+        self.apply(proposal).results[0].error_code
+    }
+
+    fn reassign(&mut self, replicas: Option<&[i32]>) -> ErrorCode {
+        let replicas = replicas.map(Vec::from);
+        let partitions = vec![ReassignablePartition { replicas, ..Default::default() }];
+        let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let mut proposal = Proposal::no_records(Default::default());
+        crate::alter_partition_reassignments(&params(), &self.0, &request, &mut proposal, 9);
+        self.apply(proposal).responses[0].partitions[0].error_code
+    }
+}
+
+#[test]
+fn a_new_topic_is_checked_with_its_defaults_and_assignments() {
+    let mut it = Cluster::new(&[1], "topics=p*; partitions<=2; min.insync.replicas>=2");
+    let safe = |topic| with_config(topic, "min.insync.replicas", Some(" 2"));
+    for (topic, expected) in [
+        (safe(topic("p1", 2, 2)), OK),
+        (topic("other", 3, 1), OK),
+        (topic("p", 2, 2), REFUSED),
+        (safe(topic("p", 3, 2)), REFUSED),
+        (safe(topic("p", -1, -1)), REFUSED),
+        (safe(assigned("p", &[(0, &[1])])), REFUSED),
+        (safe(assigned("p", &[(0, &[1, 2]), (1, &[1, 2]), (2, &[1, 2])])), REFUSED),
+        (topic("p1", 3, 1), ErrorCode::TOPIC_ALREADY_EXISTS),
+    ] {
+        let codes = [true, false].map(|validate_only| it.create(topic.clone(), validate_only));
+        assert_eq!(codes, [expected; 2], "{topic:?}");
+    }
+    assert_eq!(it.alter(&[(Broker, "", "min.insync.replicas", Some("2"))]), [OK]);
+    assert_eq!(it.create(topic("p", 2, 2), false), OK);
+}
+
+#[test]
+fn internal_topics_are_always_created_and_can_be_protected() {
+    let mut it = Cluster::new(&[1], "topics=*; replicas>=3; deny=create,delete");
+    assert_eq!(it.create(topic("__other", 1, 3), false), REFUSED);
+    for name in [
+        "__consumer_offsets",
+        "__transaction_state",
+        "__share_group_state",
+        "__remote_log_metadata",
+    ] {
+        assert_eq!(it.create(topic(name, 1, 1), false), OK);
+        let topics = vec![
+            DeleteTopicState { name: Some(name.into()), ..Default::default() },
+            DeleteTopicState { topic_id: it.0.topic_id("t").unwrap(), ..Default::default() },
+        ];
+        let request = DeleteTopicsRequest { topics, ..Default::default() };
+        let Proposal { records, response } =
+            crate::delete_topics(&params(), &it.0, &mut MutationQuota::default(), &request, 6);
+        assert_eq!(Vec::from_iter(response.responses.iter().map(|it| it.error_code)), [REFUSED; 2]);
+        assert_eq!(records, []);
+    }
+}
+
+#[test]
+fn a_topic_that_breaks_a_policy_can_be_moved_and_repaired() {
+    let cluster = || Cluster::new(&[1, 2], "topics=t; replicas=4; partitions=3; retention.ms<=9");
+    for (target, expected) in
+        [(&[3, 4][..], OK), (&[1, 2, 3], OK), (&[1], REFUSED), (&[1, 2, 3, 4, 5], REFUSED)]
+    {
+        assert_eq!(cluster().reassign(Some(target)), expected, "{target:?}");
+    }
+    for undo in [None, Some(&[1, 2][..])] {
+        let mut it = cluster();
+        assert_eq!([it.reassign(Some(&[1, 2, 3, 4])), it.reassign(undo)], [OK; 2]);
+    }
+    let mut it = cluster();
+    assert_eq!([it.grow(4), it.grow(2)], [REFUSED, OK]);
+    assert_eq!(it.alter(&[(Topic, "t", "leader.replication.throttled.replicas", Some("*"))]), [OK]);
+    // The new partition would keep the five replicas that the first has while it moves.
+    assert_eq!([it.reassign(Some(&[2, 3, 4, 5])), it.grow(3)], [OK, REFUSED]);
+}
+
+#[test]
+fn inherited_configs_are_bounded_too() {
+    let mut it = Cluster::new(&[1], "topics=t; retention.ms>=100");
+    let own = |value| (Topic, "t", "retention.ms", value);
+    let default = |broker, value| (Broker, broker, "log.retention.ms", value);
+    for (change, expected) in [
+        (own(Some("99")), REFUSED),
+        (default("", Some("99")), REFUSED),
+        (default("2", Some("99")), REFUSED),
+        (own(Some("100")), OK),
+        (default("2", Some("99")), OK),
+        (own(None), REFUSED),
+        (default("2", None), OK),
+        ((Broker, "2", POLICY, Some("topics=t; deny=trim")), ErrorCode::INVALID_REQUEST),
+        ((Broker, "", POLICY, Some("topics=t")), ErrorCode::INVALID_REQUEST),
+    ] {
+        assert_eq!(it.alter(&[change]), [expected], "{change:?}");
+    }
+    assert_eq!(Cluster(it.0.clone()).alter(&[own(None), default("", Some("99"))]), [OK, REFUSED]);
+    assert_eq!(it.alter(&[default("", Some("99")), own(None)]), [OK, REFUSED]);
+
+    let resources = vec![alter_configs_request::AlterConfigsResource {
+        resource_type: Topic.code(),
+        resource_name: "t".into(),
+        ..Default::default()
+    }];
+    let request = AlterConfigsRequest { resources, ..Default::default() };
+    let emptied = crate::alter_configs(&params(), &it.0, Route::Direct, &request);
+    assert_eq!((emptied.response.responses[0].error_code, emptied.records), (REFUSED, Vec::new()));
+    assert_eq!(it.alter(&[(Broker, "", POLICY, None), own(None)]), [OK; 2]);
+}
