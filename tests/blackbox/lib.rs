@@ -14,6 +14,7 @@ mod broker;
 mod certificates;
 mod cluster;
 pub mod connection;
+mod manual;
 mod mixed;
 mod node_client;
 mod process;
@@ -29,6 +30,7 @@ pub use broker::{Broker, Target, backend, corelane, free_port, free_ports, targe
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
 pub use harness::{CLUSTER_ID, Program, Quorum};
+pub use manual::shell_block;
 pub use mixed::{Layout, MixedCluster, Roles};
 pub use node_client::{NodeClient, PlainRecord};
 pub use process::{

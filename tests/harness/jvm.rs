@@ -75,6 +75,14 @@ pub fn java(class_path: &[&Path], class: &str) -> Result<Command, String> {
     kafka::java_with(&options(class, Some(archive()?)), class_path, class)
 }
 
+/// The command of `connect-mirror-maker.sh`.
+///
+/// # Errors
+/// The jars cannot be fetched.
+pub fn mirror_maker() -> Result<Command, String> {
+    kafka::mirror_maker_with(&[COMMON_OPTIONS, CLIENT_OPTIONS].concat())
+}
+
 /// Builds the archive if necessary. Returns the JVM option that selects it.
 pub(crate) fn archive() -> Result<&'static str, String> {
     static OPTION: LazyLock<Result<String, String>> = LazyLock::new(|| {

@@ -103,6 +103,13 @@ pub(crate) fn java_with(options: &[&str], extra: &[&Path], class: &str) -> Resul
     command(VERSION, options, extra, class)
 }
 
+pub(crate) fn mirror_maker_with(options: &[&str]) -> Result<Command, String> {
+    let mut command = Command::new("java");
+    command.args(options).arg("-cp").arg(jars::mirror_maker_libraries()?.join("*"));
+    command.arg("org.apache.kafka.connect.mirror.MirrorMaker");
+    Ok(command)
+}
+
 /// The JVM options of [`tool`].
 pub(crate) fn script_options(name: &str) -> Vec<String> {
     let default = match name {

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use blackbox::{
     Broker, CLUSTER_ID, Cluster, Finished, Running, TestClient, await_that, corelane, kcat,
+    shell_block,
 };
 use client::{ConfigResource, Record};
 use protocol::describe_configs_request::DescribeConfigsResource;
@@ -200,8 +201,7 @@ fn run(words: &str, node: &Broker, archive: &Path) -> Finished {
 
 /// A shell for the page's code block that has these words.
 fn code_block(words: &str) -> Command {
-    let mut blocks = PAGE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let block = blocks.find(|block| block.contains(words)).expect("the page has the command");
+    let block = shell_block(PAGE, words);
     let mut command = Command::new("sh");
     command.arg("-uc").arg(format!("corelane() {{ \"$0\" \"$@\"; }}\n{block}")).arg(corelane());
     command

@@ -47,6 +47,7 @@ mod logs;
 mod many_shards;
 mod metadata_shell;
 mod min_isr_commits;
+mod mirroring;
 mod mixed;
 mod monitoring;
 mod perf;

@@ -19,8 +19,12 @@ pub const OLD_CLIENT_VERSION: &str = "3.9.1";
 const PLUGIN_VERSION: &str = "1.0.0";
 /// The release of Strimzi's OAuth library.
 const STRIMZI_OAUTH_VERSION: &str = "0.17.1";
+/// The release of MirrorMaker 2, which runs on its own release's clients.
+const MIRROR_MAKER_VERSION: &str = "4.3.1";
 const MAVEN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
+const LOG4J2_BINDING: (&str, &str, &str) =
+    ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.5");
 const LOG4J2_CONFIG: &str = "\
 status = warn
 appender.console.type = Console
@@ -108,6 +112,15 @@ pub(super) fn plugin_libraries() -> Result<PathBuf, String> {
     Ok(libraries)
 }
 
+/// The directory with the jars of MirrorMaker 2.
+pub(super) fn mirror_maker_libraries() -> Result<PathBuf, String> {
+    let directory = release_directory(&format!("mirror-maker-{MIRROR_MAKER_VERSION}"));
+    let libraries = directory.join("libs");
+    let artifacts = [("org.apache.kafka", "connect-mirror", MIRROR_MAKER_VERSION), LOG4J2_BINDING];
+    cache::build_once(&libraries, "", |partial| resolve(&directory, &artifacts, partial))?;
+    Ok(libraries)
+}
+
 /// A release's jars, followed by `extra`.
 pub(super) fn class_path(version: &str, extra: &[&Path]) -> Result<OsString, String> {
     let mut class_path = libraries(version)?.join("*").into_os_string();
@@ -177,7 +190,7 @@ fn artifacts(version: &str) -> Vec<(&str, &str, &str)> {
     artifacts.extend((version == VERSION).then_some(("org.apache.kafka", "kafka-tools", version)));
     artifacts.push(match version.starts_with("3.") {
         true => ("org.slf4j", "slf4j-reload4j", "1.7.36"),
-        false => ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.5"),
+        false => LOG4J2_BINDING,
     });
     artifacts
 }
