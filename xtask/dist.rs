@@ -1,12 +1,23 @@
-//! `cargo xtask dist`: a tarball and a Debian package for this machine's architecture.
+//! `cargo xtask dist`: tarballs, packages and images, with their checksums (decision 0099).
 
+mod architecture;
+mod compile;
+mod deb;
+mod debian;
+mod elf;
+mod image;
 mod pgo;
+mod rpm;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use clap::ValueEnum;
+
+pub use self::architecture::Architecture;
+use self::elf::Elf;
 use crate::{prerequisites, workspace_root};
 
 /// Files and directories of the repository, each with its place in the package.
@@ -28,14 +39,28 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "usr/share/zsh/vendor-completions/_corelane"),
 ];
 const PROGRAM: &str = "usr/bin/corelane";
+const CHECKSUMS: &str = "SHA256SUMS";
 
 /// The options of `cargo xtask dist`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Options {
-    /// Package this binary instead of building one.
+    /// Build every format for both architectures, unless --format or --arch selects some.
+    #[arg(long)]
+    pub all: bool,
+    /// The architectures [default: those of --binary, or this machine's].
+    #[arg(long, value_delimiter = ',')]
+    pub arch: Vec<Architecture>,
+    /// The formats [default: tarball,deb].
+    #[arg(long, value_delimiter = ',')]
+    pub format: Vec<Format>,
+    /// Package this binary instead of building one. Repeat it for another architecture.
     #[arg(long, value_name = "FILE")]
-    pub binary: Option<PathBuf>,
-    /// Optimise with a profile of the benchmarks. Needs llvm-profdata, a JDK and Maven.
+    pub binary: Vec<PathBuf>,
+    /// The Cargo profile. `dev` compiles fastest, but is only for trials [default: dist].
+    #[arg(long, value_parser = ["dist", "release", "sim", "dev"], conflicts_with = "pgo")]
+    pub profile: Option<String>,
+    /// Optimise this machine's architecture with a profile of the benchmarks. Needs
+    /// llvm-profdata, a JDK and Maven.
     #[arg(long, conflicts_with = "binary")]
     pub pgo: bool,
     /// Where to write the packages [default: target/dist].
@@ -43,134 +68,227 @@ pub struct Options {
     pub out: Option<PathBuf>,
 }
 
-/// The files that were built.
-#[derive(Debug)]
-pub struct Packages {
-    /// The `.tar.gz`, laid out like an installation prefix.
-    pub tarball: PathBuf,
-    /// The `.deb`.
-    pub deb: PathBuf,
+/// A kind of file that users install.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Format {
+    /// A .tar.gz, laid out like an installation prefix.
+    Tarball,
+    /// A package for Debian and Ubuntu.
+    Deb,
+    /// A package for RHEL and its relatives.
+    Rpm,
+    /// An archive of the container image.
+    Image,
 }
 
-/// Builds both packages and prints their paths.
+/// The installed files of one architecture, from which every format is made.
+struct Staged {
+    tree: PathBuf,
+    elf: Elf,
+    version: String,
+}
+
+/// Builds the selected files and prints their paths.
 ///
 /// # Errors
 /// As [`build`].
 pub fn run(options: &Options) -> Result<(), String> {
-    let Packages { tarball, deb } = build(options)?;
-    println!("{}\n{}", tarball.display(), deb.display());
+    build(options)?.iter().for_each(|file| println!("{}", file.display()));
     Ok(())
 }
 
-/// Builds both packages.
+/// Builds the selected files. Returns them by architecture and format, and the checksums last.
 ///
 /// # Errors
-/// Names the program or file that failed.
-pub fn build(options: &Options) -> Result<Packages, String> {
-    let root = workspace_root();
-    let out = options.out.clone().unwrap_or_else(|| root.join("target/dist"));
+/// Names the program or file that failed, or the requirement that a binary does not meet.
+pub fn build(options: &Options) -> Result<Vec<PathBuf>, String> {
+    let out = options.out.clone().unwrap_or_else(|| workspace_root().join("target/dist"));
     let out = std::path::absolute(&out).map_err(path_error(&out))?;
-    let binary = match &options.binary {
-        Some(binary) => binary.clone(),
-        None => {
-            prerequisites::SYSTEM_LIBRARIES.require()?;
-            if options.pgo { pgo::build(&root)? } else { harness::build_dist()? }
+    let given = options.binary.iter().map(|it| Ok((Elf::read(it)?.architecture, it.clone())));
+    let binaries = options.select_binaries(given.collect::<Result<_, String>>()?)?;
+    let formats = options.select_formats();
+    // A missing tool must not come to light after an hour of compiling.
+    binaries.keys().try_for_each(|it| it.require_tools())?;
+    if formats.contains(&Format::Rpm) {
+        prerequisites::RPM.require()?;
+    }
+    let is_for_others = options.all || formats.iter().any(|it| it.needs_portable_binary());
+    let (work, mut files, mut versions) = (out.join(".corelane-staging"), vec![], BTreeSet::new());
+    for (architecture, binary) in binaries {
+        let binary = binary.map_or_else(|| compile::build(architecture, options), Ok)?;
+        let elf = Elf::read(&binary)?;
+        match elf.check_portable() {
+            Ok(()) => eprintln!("{} needs glibc {}", binary.display(), elf.glibc()),
+            Err(reason) if is_for_others => return Err(format!("{} {reason}", binary.display())),
+            Err(reason) => eprintln!("warning: {} {reason}", binary.display()),
         }
-    };
-    let work = out.join(".corelane-staging");
-    if work.exists() {
+        if work.exists() {
+            fs::remove_dir_all(&work).map_err(path_error(&work))?;
+        }
+        let staged = stage(&binary, elf, work.join("package"))?;
+        for format in &formats {
+            let name = format.file_name(&staged.version, architecture);
+            let (partial, file) = (work.join(&name), out.join(name));
+            match format {
+                Format::Tarball => tarball(&staged, &partial),
+                Format::Deb => deb::build(&staged, &partial),
+                Format::Rpm => rpm::build(&staged, &work.join("rpm"), &partial),
+                Format::Image => image::build(&staged, &work.join("image"), &partial),
+            }?;
+            fs::rename(partial, &file).map_err(path_error(&file))?;
+            files.push(file);
+        }
+        versions.insert(staged.version);
         fs::remove_dir_all(&work).map_err(path_error(&work))?;
     }
-    let tree = work.join("package");
-    stage(&root, &binary, &tree)?;
-    let version = output(Command::new(tree.join(PROGRAM)).arg("--version"))?;
-    let version = version.split_whitespace().nth(1).ok_or("the binary reports no version")?;
-    let tarball = tarball(&tree, &out, version)?;
-    let deb = deb(&root, &work, &tree, &out, version)?;
-    fs::remove_dir_all(&work).map_err(path_error(&work))?;
-    Ok(Packages { tarball, deb })
+    files.push(write_checksums(&out, &versions)?);
+    Ok(files)
+}
+
+impl Options {
+    /// The architectures to package, each with its binary unless that must be compiled.
+    fn select_binaries(
+        &self,
+        given: Vec<(Architecture, PathBuf)>,
+    ) -> Result<BTreeMap<Architecture, Option<PathBuf>>, String> {
+        let selected = match (&self.arch[..], self.all) {
+            ([], true) => Architecture::value_variants().to_vec(),
+            ([], false) if given.is_empty() => vec![Architecture::native()?],
+            ([], false) => given.iter().map(|it| it.0).collect(),
+            (named, _) => named.to_vec(),
+        };
+        let mut binaries = BTreeMap::from_iter(selected.into_iter().map(|it| (it, None)));
+        for (architecture, binary) in given {
+            let (name, path) = (architecture.name(), binary.display());
+            match binaries.get_mut(&architecture) {
+                None => return Err(format!("{path} is for {name}, which --arch omits")),
+                Some(Some(_)) => return Err(format!("{path} is a second binary for {name}")),
+                Some(slot) => *slot = Some(binary),
+            }
+        }
+        if self.pgo && !binaries.keys().any(|it| it.is_native()) {
+            return Err("--pgo applies only to this machine's architecture".to_owned());
+        }
+        Ok(binaries)
+    }
+
+    fn select_formats(&self) -> BTreeSet<Format> {
+        let selected = match (&self.format[..], self.all) {
+            ([], true) => Format::value_variants(),
+            ([], false) => &[Format::Tarball, Format::Deb],
+            (named, _) => named,
+        };
+        selected.iter().copied().collect()
+    }
+}
+
+impl Format {
+    /// The others may be meant for systems like the build machine.
+    fn needs_portable_binary(self) -> bool {
+        matches!(self, Self::Rpm | Self::Image)
+    }
+
+    fn file_name(self, version: &str, architecture: Architecture) -> String {
+        let (ordered, name) = (package_version(version), architecture.name());
+        match self {
+            Self::Tarball => format!("corelane-{version}-linux-{name}.tar.gz"),
+            Self::Deb => format!("corelane_{ordered}_{}.deb", architecture.debian_name()),
+            Self::Rpm => format!("corelane-{ordered}-1.{name}.rpm"),
+            Self::Image => format!("corelane-{version}-image-{name}.tar"),
+        }
+    }
+}
+
+/// With a tilde, 0.3.0~dev precedes 0.3.0. With a hyphen it would follow it.
+fn package_version(version: &str) -> String {
+    version.replace('-', "~")
 }
 
 /// Lays out the installed files below `tree`.
-fn stage(root: &Path, binary: &Path, tree: &Path) -> Result<(), String> {
-    let place = |path: &str| {
-        let path = tree.join(path);
-        let parent = path.parent().unwrap_or(tree);
-        fs::create_dir_all(parent).map_err(path_error(parent)).map(|()| path.clone())
-    };
-    let program = place(PROGRAM)?;
-    output(Command::new("strip").args(["--strip-debug", "-o"]).arg(&program).arg(binary))?;
+fn stage(binary: &Path, elf: Elf, tree: PathBuf) -> Result<Staged, String> {
+    let (program, architecture) = (tree.join(PROGRAM), elf.architecture);
+    create_parent(&program)?;
+    let mut strip = Command::new(architecture.tool("strip"));
+    output(strip.args(["--strip-debug", "-o"]).arg(&program).arg(binary))?;
     for (source, target) in FILES {
-        output(Command::new("cp").arg("-R").arg(root.join(source)).arg(place(target)?))?;
+        copy(&workspace_root().join(source), &tree.join(target))?;
     }
+    let emulated = (!architecture.is_native()).then(|| debian::libraries(architecture));
+    let libraries = emulated.transpose()?;
+    let corelane = || {
+        let Some(libraries) = &libraries else { return Command::new(&program) };
+        let mut emulator = Command::new(format!("qemu-{}", architecture.name()));
+        emulator.arg("-L").arg(libraries).arg(&program);
+        emulator
+    };
     for (shell, target) in COMPLETIONS {
-        let script = output(Command::new(&program).args(["completions", shell]))?;
-        fs::write(place(target)?, script).map_err(path_error(Path::new(target)))?;
+        write(&tree.join(target), output(corelane().args(["completions", shell]))?)?;
     }
     let pages = tree.join("usr/share/man/man1");
     fs::create_dir_all(&pages).map_err(path_error(&pages))?;
-    output(Command::new(&program).arg("man-pages").arg(&pages))?;
+    output(corelane().arg("man-pages").arg(&pages))?;
     output(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(&pages))?;
-    // The builder's umask must not reach the packages.
+    reset_modes(&tree)?;
+    let version = output(corelane().arg("--version"))?;
+    let version = version.split_whitespace().nth(1).ok_or("the binary reports no version")?;
+    Ok(Staged { tree, elf, version: version.to_owned() })
+}
+
+fn tarball(Staged { tree, elf, version }: &Staged, file: &Path) -> Result<(), String> {
+    let name = format!("corelane-{version}-linux-{}", elf.architecture.name());
+    let mut tar = tar(tree, file);
+    tar.args(["--create", "--gzip"]).arg(format!(r"--transform=s,^\(usr/\)\?,{name}/,"));
+    output(tar.args(["usr/bin", "usr/lib", "usr/share", "etc"])).map(drop)
+}
+
+/// Covers the files of earlier runs too, so that each architecture can be built by itself.
+fn write_checksums(out: &Path, versions: &BTreeSet<String>) -> Result<PathBuf, String> {
+    let (mut sha256sum, file) = (Command::new("sha256sum"), out.join(CHECKSUMS));
+    for version in versions {
+        for &architecture in Architecture::value_variants() {
+            let formats = Format::value_variants().iter();
+            let names = formats.map(|it| it.file_name(version, architecture));
+            sha256sum.args(names.filter(|it| out.join(it).exists()));
+        }
+    }
+    write(&file, output(sha256sum.current_dir(out))?).map(|()| file)
+}
+
+/// Archives files of `directory` as root's.
+fn tar(directory: &Path, file: &Path) -> Command {
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--file"]).arg(file);
+    tar.current_dir(directory);
+    tar
+}
+
+/// The builder's umask must not reach the packages.
+fn reset_modes(tree: &Path) -> Result<(), String> {
     output(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(tree)).map(drop)
 }
 
-fn tarball(tree: &Path, out: &Path, version: &str) -> Result<PathBuf, String> {
-    let name = format!("corelane-{version}-linux-{}", std::env::consts::ARCH);
-    let file = out.join(format!("{name}.tar.gz"));
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!(r"--transform=s,^\(usr/\)\?,{name}/,")).arg("--file").arg(&file);
-    output(tar.args(["usr/bin", "usr/lib", "usr/share", "etc"]).current_dir(tree))?;
-    Ok(file)
+fn copy(source: &Path, target: &Path) -> Result<(), String> {
+    create_parent(target)?;
+    output(Command::new("cp").arg("-R").arg(source).arg(target)).map(drop)
 }
 
-fn deb(
-    root: &Path,
-    work: &Path,
-    tree: &Path,
-    out: &Path,
-    version: &str,
-) -> Result<PathBuf, String> {
-    // With a tilde, 0.3.0~dev precedes 0.3.0. With a hyphen it would follow it.
-    let version = &version.replace('-', "~");
-    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
-    let size = output(Command::new("du").args(["-sk", "--apparent-size", "."]).current_dir(tree))?;
-    let control_directory = tree.join("DEBIAN");
-    output(Command::new("cp").arg("-R").arg(root.join("deploy/debian")).arg(&control_directory))?;
-    let control = control_directory.join("control");
-    let text = fs::read_to_string(&control)
-        .map_err(path_error(&control))?
-        .replace("@VERSION@", version)
-        .replace("@ARCHITECTURE@", architecture.trim())
-        .replace("@SIZE@", size.split_whitespace().next().unwrap_or_default())
-        .replace("@LIBRARIES@", &libraries(work, &tree.join(PROGRAM))?);
-    fs::write(&control, text).map_err(path_error(&control))?;
-    for name in ["", "postinst", "postrm", "prerm"] {
-        let path = control_directory.join(name);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map_err(path_error(&path))?;
-    }
-    let file = out.join(format!("corelane_{version}_{}.deb", architecture.trim()));
-    let mut dpkg = Command::new("dpkg-deb");
-    output(dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build"]).arg(tree).arg(&file))?;
-    Ok(file)
+fn read(path: &Path) -> Result<String, String> {
+    fs::read_to_string(path).map_err(path_error(path))
 }
 
-/// The packages of the shared libraries that `program` needs, with their minimum versions.
-fn libraries(work: &Path, program: &Path) -> Result<String, String> {
-    // dpkg-shlibdeps expects to run in a source package.
-    let source = work.join("debian");
-    fs::create_dir(&source).map_err(path_error(&source))?;
-    fs::write(source.join("control"), "Source: corelane\n").map_err(path_error(&source))?;
-    let line = output(Command::new("dpkg-shlibdeps").arg("-O").arg(program).current_dir(work))?;
-    let found = line.trim().strip_prefix("shlibs:Depends=").map(str::to_owned);
-    found.ok_or_else(|| format!("dpkg-shlibdeps found no libraries: {line}"))
+fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), String> {
+    create_parent(path)?;
+    fs::write(path, content).map_err(path_error(path))
+}
+
+fn create_parent(path: &Path) -> Result<(), String> {
+    path.parent().map_or(Ok(()), fs::create_dir_all).map_err(path_error(path))
 }
 
 fn output(command: &mut Command) -> Result<String, String> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let output = command.output().map_err(|error| {
-        format!("cannot run {name}: {error}. Packaging needs tar, gzip, binutils and dpkg-dev")
+    let output = command.env("LC_ALL", "C.UTF-8").output().map_err(|error| {
+        format!("cannot run {name}: {error}. Packaging needs tar, gzip, binutils and dpkg")
     })?;
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -181,4 +299,25 @@ fn output(command: &mut Command) -> Result<String, String> {
 
 fn path_error(path: &Path) -> impl FnOnce(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Architecture::{Aarch64, X86_64};
+    use super::*;
+
+    #[test]
+    fn only_selected_architectures_without_a_binary_are_compiled() {
+        let select = |all, arch: &[Architecture], given: &[Architecture]| {
+            let options = Options { all, arch: arch.to_vec(), ..Options::default() };
+            let found = options.select_binaries(given.iter().map(|&it| (it, "a".into())).collect());
+            found.map(|it| Vec::from_iter(it.into_iter().map(|(key, path)| (key, path.is_none()))))
+        };
+        assert_eq!(select(false, &[], &[]), Ok(vec![(Architecture::native().unwrap(), true)]));
+        assert_eq!(select(false, &[], &[Aarch64]), Ok(vec![(Aarch64, false)]));
+        assert_eq!(select(true, &[], &[X86_64]), Ok(vec![(X86_64, false), (Aarch64, true)]));
+        assert_eq!(select(true, &[Aarch64], &[]), Ok(vec![(Aarch64, true)]));
+        assert!(select(false, &[Aarch64], &[X86_64]).is_err_and(|it| it.contains("omits")));
+        assert!(select(false, &[], &[X86_64; 2]).is_err_and(|it| it.contains("second")));
+    }
 }

@@ -28,7 +28,7 @@ enum Command {
         /// Which one: `fuzz`, `boundaries`, or another name in `docs/contributing/campaigns.md`.
         name: Option<String>,
     },
-    /// Build a tarball and a Debian package.
+    /// Build a tarball and a Debian package, or with `--all` every file of a release.
     Dist(dist::Options),
     /// Lint the Helm chart and run its rendered nodes on this machine. Needs `helm`.
     Chart,

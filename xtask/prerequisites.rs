@@ -69,6 +69,21 @@ pub const SYSTEM_LIBRARIES: Prerequisite = Prerequisite::packages(
     || succeeds("pkg-config", &["openssl", "libzstd"]),
 );
 
+/// Builds the .rpm.
+pub const RPM: Prerequisite =
+    Prerequisite::packages("rpmbuild", ["rpm", "rpm-build"], || have_versions(&["rpmbuild"]));
+/// Compiles and runs a binary for aarch64 on x86-64.
+pub const CROSS_TOOLS: Prerequisite = Prerequisite {
+    advice: Some(
+        "on Debian 12, run `apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross \
+         pkg-config python3 qemu-user`",
+    ),
+    ..Prerequisite::packages("a compiler and an emulator for aarch64", ["", ""], || {
+        have_versions(&["pkg-config", "python3", "qemu-aarch64"])
+            && succeeds("aarch64-linux-gnu-gcc", &["-E", "-include", "stdio.h", "-"])
+    })
+};
+
 /// What every run of `cargo xtask test` needs.
 pub const BASIC: &[Prerequisite] = &[
     SYSTEM_LIBRARIES,
@@ -118,8 +133,8 @@ pub const FURTHER: &[Prerequisite] = &[
     ),
     Prerequisite::packages(
         "the tools that build and check the packages",
-        ["dpkg-dev systemd", "dpkg-dev systemd"],
-        || have_versions(&["dpkg-shlibdeps", "systemd-analyze"]),
+        ["dpkg systemd", "dpkg systemd"],
+        || have_versions(&["dpkg-deb", "systemd-analyze"]),
     ),
     Prerequisite::packages("the tools of XFS and ext4", ["xfsprogs e2fsprogs"; 2], || {
         ["/sbin/mkfs.xfs", "/sbin/mkfs.ext4"].iter().all(|it| Path::new(it).exists())

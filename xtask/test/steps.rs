@@ -157,7 +157,7 @@ fn doc(root: &Path) -> Result<(), String> {
 
 fn actionlint(root: &Path) -> Result<(), String> {
     let mut command = Command::new(Tool::ACTIONLINT.path()?);
-    let workflows = ["ci", "sweep"].map(|name| format!(".github/workflows/{name}.yml"));
+    let workflows = ["ci", "release", "sweep"].map(|name| format!(".github/workflows/{name}.yml"));
     succeed(command.args(workflows).current_dir(root), "actionlint")
 }
 
@@ -166,6 +166,8 @@ fn shellcheck(root: &Path) -> Result<(), String> {
     command.args(["postinst", "postrm", "prerm"]).current_dir(root.join("deploy/debian"));
     let scripts = ["check-removal", "rack", "safe-stop"];
     command.args(scripts.map(|name| format!("../helm/corelane/scripts/{name}.sh")));
+    let guests = root.join("tests/blackbox/python/platform_campaign");
+    command.args(["cluster.sh", "init.sh", "install.sh"].map(|name| guests.join(name)));
     succeed(&mut command, "shellcheck")
 }
 

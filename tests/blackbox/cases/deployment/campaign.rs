@@ -1,10 +1,11 @@
-//! The image, the Compose file and the chart under Podman, and the chart on Kubernetes.
-//! See `docs/contributing/campaigns.md`.
+//! The image, the Compose file and the chart under Podman, the chart on Kubernetes, and the
+//! files of a release in emulated machines. See `docs/contributing/campaigns.md`.
 
 mod restarts;
 
 use blackbox::{Program, TestClient, await_that, corelane, python};
 use serde_json::{Value, json};
+use xtask::dist;
 
 use self::restarts::{Node, restart_each_under_load};
 use super::kubernetes::{Pod, Release, SECRET};
@@ -12,6 +13,16 @@ use super::podman::{IMAGE, NETWORK, Podman};
 use super::{RUNNING, compose_services, deploy, items, text};
 use crate::campaign::log_progress;
 use crate::mixed::versions_campaign::{SECOND_RELEASE, released};
+
+#[test]
+#[ignore = "a campaign"]
+fn platforms() {
+    let out = tempfile::tempdir().unwrap();
+    let (binary, path) = (vec![corelane()], Some(out.path().to_owned()));
+    dist::build(&dist::Options { all: true, binary, out: path, ..Default::default() }).unwrap();
+    let status = python("platform_campaign").arg(out.path()).status().unwrap();
+    assert!(status.success(), "the platform campaign failed");
+}
 
 #[test]
 #[ignore = "a campaign"]

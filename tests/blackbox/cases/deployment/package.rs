@@ -8,7 +8,7 @@ use std::process::Command;
 
 use blackbox::{CLUSTER_ID, Finished, Running, WAIT_TIMEOUT, corelane, free_ports, tool_at};
 use tempfile::TempDir;
-use xtask::dist::{self, Options, Packages};
+use xtask::dist::{self, Options};
 
 use super::{confined, deploy, start_node};
 
@@ -32,8 +32,8 @@ fn unprivileged(root: &Path, line: &str) -> Command {
     command
 }
 
-fn assert_complete(packages: &Packages, root: &Path) {
-    let listing = run(Command::new("tar").arg("-tf").arg(&packages.tarball)).stdout;
+fn assert_complete(tarball: &Path, deb: &Path, root: &Path) {
+    let listing = run(Command::new("tar").arg("-tf").arg(tarball)).stdout;
     for path in [
         "usr/bin/corelane",
         UNIT,
@@ -48,14 +48,14 @@ fn assert_complete(packages: &Packages, root: &Path) {
         let in_tarball = format!("-{}/{}\n", std::env::consts::ARCH, path.replace("usr/", ""));
         assert!(listing.contains(&in_tarball), "{in_tarball} is not in {listing}");
     }
-    let fields = run(Command::new("dpkg-deb").arg("--field").arg(&packages.deb));
+    let fields = run(Command::new("dpkg-deb").arg("--field").arg(deb));
     assert!(!fields.says("libc6 (>= ").stdout.contains('@'));
 }
 
 /// apt must offer a release as an upgrade of the development builds that precede it.
-fn assert_ordered_version(packages: &Packages) {
+fn assert_ordered_version(deb: &Path) {
     let mut field = Command::new("dpkg-deb");
-    let version = run(field.arg("--field").arg(&packages.deb).arg("Version")).stdout;
+    let version = run(field.arg("--field").arg(deb).arg("Version")).stdout;
     let (release, order) = match env!("CARGO_PKG_VERSION").split_once('-') {
         Some((release, _)) => (release, "lt"),
         None => (env!("CARGO_PKG_VERSION"), "eq"),
@@ -79,11 +79,17 @@ fn assert_valid_unit(root: &Path) {
 fn the_packaged_node_takes_load_without_root_and_io_uring() {
     let directory = TempDir::new().unwrap();
     let root = directory.path();
-    let options = Options { binary: Some(corelane()), pgo: false, out: Some(root.join("dist")) };
-    let packages = dist::build(&options).unwrap();
-    run(Command::new("dpkg-deb").arg("--extract").arg(&packages.deb).arg(root));
-    assert_complete(&packages, root);
-    assert_ordered_version(&packages);
+    let out = root.join("dist");
+    let options =
+        Options { binary: vec![corelane()], out: Some(out.clone()), ..Options::default() };
+    let files = dist::build(&options).unwrap();
+    let [tarball, deb, checksums] = &files[..] else { panic!("{files:?}") };
+    run(Command::new("sha256sum").arg("--check").arg(checksums).current_dir(out))
+        .says(".tar.gz: OK")
+        .says(".deb: OK");
+    run(Command::new("dpkg-deb").arg("--extract").arg(deb).arg(root));
+    assert_complete(tarball, deb, root);
+    assert_ordered_version(deb);
     assert_valid_unit(root);
 
     let (port, state) = (free_ports(2), root.join("state"));
