@@ -8,6 +8,7 @@ mod compaction;
 pub mod counts;
 mod election;
 mod fleet;
+mod goals;
 mod groups;
 mod java;
 mod members;
@@ -35,7 +36,6 @@ mod transactions;
 mod volumes;
 mod workloads;
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -44,6 +44,7 @@ use std::{env, fs, thread};
 use harness::workspace_root;
 use loadgen::number;
 
+use self::goals::has_goal;
 use self::java::Java;
 use self::rows::{
     COUNTS, FLEET_RELEASE, GLOMMIO_3, HEADLINES, Job, Order, QUESTIONS, ROWS, Row, SOAK,
@@ -63,7 +64,7 @@ const BUILDS: [&str; 4] = ["release", "dist", "pgo", "sim"];
 #[derive(Debug, clap::Parser)]
 pub struct Options {
     /// Run only these rows, `questions` (docs/benchmarks.md), `headlines` (the README's table),
-    /// `backends`, `counts`, `sustained`, `shards`, `tiered`, `volumes` or `soak`.
+    /// `goals`, `backends`, `counts`, `sustained`, `shards`, `tiered`, `volumes` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
@@ -106,7 +107,7 @@ pub struct Options {
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
     /// Measure everything this many times, so that the compared servers alternate, and keep the
-    /// median.
+    /// median. From three passes on, the goals are judged by their spread.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     passes: u8,
     /// Run one tiny round of each load, to test the suite.
@@ -209,7 +210,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         let result = with_origin(setup, runner.run(*job));
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
-        store.put(load.name, setup.name, passes.median_with(*job, result))?;
+        store.put(load.name, setup.name, &passes.median_with(*job, result))?;
         page::publish(&output, &store)?;
         let uses = |row: &Row, job: &Job| row.jobs().any(|own| id(&own) == id(job));
         let mut complete = ROWS.to_vec();
@@ -219,7 +220,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         }
     }
     page::publish(&output, &store)?;
-    print(&page::goal_table(&store)?);
+    print(&page::goal_table(&store));
     print(&format!("Wrote the pages in {}", output.display()));
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
@@ -232,6 +233,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let tables = [
         ("questions", shown_jobs(QUESTIONS)),
         ("headlines", shown_jobs(HEADLINES)),
+        ("goals", ROWS.iter().filter(|row| has_goal(row)).flat_map(Row::shown_jobs).collect()),
         ("backends", backend_jobs().map(|(_, jobs)| jobs).concat()),
         ("counts", with_baselines(counts)),
         ("sustained", with_baselines(sustained)),
@@ -290,11 +292,10 @@ struct Passes(BTreeMap<(&'static str, &'static str), Vec<Measurement>>);
 
 impl Passes {
     /// Adds a result. Returns the job's median result, or one that has failed.
-    fn median_with(&mut self, job: Job, result: Measurement) -> &Measurement {
+    fn median_with(&mut self, job: Job, result: Measurement) -> Measurement {
         let results = self.0.entry(id(&job)).or_default();
         results.push(result);
-        results.sort_by(|a, b| a.value.partial_cmp(&b.value).unwrap_or(Ordering::Equal));
-        &results[if results[0].value.is_none() { 0 } else { results.len() / 2 }]
+        Measurement::median_of(results)
     }
 }
 
@@ -417,6 +418,16 @@ mod tests {
             Vec::from_iter(sustained.map(|(load, _)| *load)).join(" "),
             "sustained-peak sustained-latency undisturbed cold-replay catch-up wide-peak wide-tail"
         );
+    }
+
+    #[test]
+    fn one_run_without_further_binaries_measures_every_goal() {
+        let jobs = planned("suite --only goals").unwrap();
+        for goal in goals::GOALS {
+            let mut needed = Row::by_name(goal.row).shown_jobs();
+            assert!(needed.all(|job| jobs.contains(&id(&job))), "{}", goal.row);
+        }
+        assert!(jobs.iter().all(|(load, _)| *load != "acls"));
     }
 
     #[test]

@@ -13,8 +13,9 @@ use loadgen::number;
 
 pub(super) use self::goals::goal_table;
 use self::table::{Table, stored};
+use super::goals::has_goal;
 use super::rows::{
-    COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs, shard_jobs,
+    COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs, id, shard_jobs,
     sustained_jobs,
 };
 use super::store::Store;
@@ -48,10 +49,9 @@ pub(super) fn result_table(store: &Store, rows: &[Row]) -> String {
 fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String> {
     let questions =
         include_str!("page/benchmarks.md.in").replace("{questions}\n", &question_table(store));
-    let goals = include_str!("page/goals.md.in").replace("{goals}\n", &goal_table(store)?);
-    let without_goal = Vec::from_iter(ROWS.iter().filter(|row| row.goal.is_none()).copied());
+    let goals = include_str!("page/goals.md.in").replace("{goals}\n", &goal_table(store));
     let details = include_str!("page/benchmarking.md.in")
-        .replace("{results}\n", &result_table(store, &without_goal))
+        .replace("{results}\n", &result_table(store, &further_rows()))
         .replace("{sustained}\n", &sustained_table(store))
         .replace("{backends}\n", &backend_table(store))
         .replace("{counts}\n", &count_table(store))
@@ -72,6 +72,17 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
         pages.push((path, text));
     }
     Ok(pages)
+}
+
+/// The rows that no other table shows, except for the comparisons with old releases.
+fn further_rows() -> Vec<Row> {
+    let mut detailed = backend_jobs().map(|(_, jobs)| jobs).concat();
+    detailed.extend(COUNTS.map(|(_, job)| job));
+    let mut rows = ROWS.to_vec();
+    rows.retain(|row| !has_goal(row) && QUESTIONS.iter().all(|(_, name)| *name != row.name));
+    rows.retain(|row| detailed.iter().all(|job| id(job) != id(&row.subject)));
+    rows.retain(|row| row.compared().all(|(_, setup)| !setup.is_old_release));
+    rows
 }
 
 /// `readme` with the current table between its marks, or `None` if it lacks them.

@@ -1,10 +1,9 @@
-//! The rows of the benchmark pages: which load runs on which setups, and the goal.
+//! The rows of the benchmark pages: which load runs on which setups.
 
 use std::time::Duration;
 
 use harness::Link;
 
-use self::Bound::{AtLeast, AtMost};
 use super::backlog::Reader;
 use super::commands::{self, Tool};
 use super::counts::{self, COUNTED, Request};
@@ -22,7 +21,7 @@ use crate::sustained::Figures;
 
 /// The commit of release 0.1.1, which some rows compare with.
 const OLD_RELEASE: &str = "486841b";
-/// The commit of release 0.2.0, which the fleet's goal compares with.
+/// The commit of release 0.2.0, which the row `fleet-release` compares with.
 pub(super) const FLEET_RELEASE: &str = "80138bd9";
 
 /// Something to measure on a running cluster.
@@ -60,20 +59,12 @@ pub(super) struct Row {
     pub(super) subject: Job,
     /// What it is compared with, and the label of that.
     pub(super) baseline: Option<(Job, &'static str)>,
-    /// A bound on the ratio, or on the value if there is no baseline.
-    pub(super) goal: Option<Bound>,
-    /// The minimal program under the same load. If it misses the goal too, it sets the bound.
+    /// The minimal program under the same load, which shows what the disk allows.
     pub(super) minimal: Option<Job>,
-    /// The goal is judged only if the subject and the baseline are from one run of the suite.
+    /// The subject and the baseline are comparable only if they are from one run of the suite.
     pub(super) needs_one_run: bool,
     /// A result that its loads read from the store.
     pub(super) needs: Option<Job>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Bound {
-    AtMost(f64),
-    AtLeast(f64),
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -83,8 +74,7 @@ pub(super) const ROWS: &[Row] = &[
         CORELANE_RETENTION,
         KAFKA_RETENTION,
     )
-    .minimal(SUSTAINED_PEAK)
-    .goal(AtLeast(3.0)),
+    .minimal(SUSTAINED_PEAK),
     versus(
         "Sustained writes at half of Kafka's peak: end-to-end p99",
         SUSTAINED_LATENCY,
@@ -92,8 +82,7 @@ pub(super) const ROWS: &[Row] = &[
         KAFKA_RETENTION,
     )
     .needs((SUSTAINED_PEAK, KAFKA_RETENTION))
-    .minimal(SUSTAINED_LATENCY)
-    .goal(AtMost(0.1)),
+    .minimal(SUSTAINED_LATENCY),
     beside_backlog(
         "Sustained writes beside a consumer reading from disk: produce p99",
         COLD_REPLAY,
@@ -105,16 +94,14 @@ pub(super) const ROWS: &[Row] = &[
         CORELANE_RETENTION,
     )
     .needs((SUSTAINED_PEAK, CORELANE_RETENTION))
-    .minimal(TAIL)
-    .goal(AtMost(3.0)),
+    .minimal(TAIL),
     alone(
         "Sustained writes to 600 partitions at half the peak: p99 against a typical second's",
         WIDE_TAIL,
         CORELANE_RETENTION,
     )
     .needs((WIDE_PEAK, CORELANE_RETENTION))
-    .minimal(WIDE_TAIL)
-    .goal(AtMost(3.0)),
+    .minimal(WIDE_TAIL),
     alone(
         "Sustained writes to 600 partitions with small segments, at half the peak: end-to-end p99",
         WIDE_TAIL.column("p99", "ms"),
@@ -123,42 +110,30 @@ pub(super) const ROWS: &[Row] = &[
     .named("wide-p99")
     .needs((WIDE_PEAK, CORELANE_RETENTION)),
     alone("RF 3, one Produce request: leader's instructions", COUNT_PRODUCE, COUNTED)
-        .named("leader-instructions")
-        .goal(AtMost(28_000.0)),
+        .named("leader-instructions"),
     alone("RF 3, one Produce request: follower's instructions", FOLLOWER_INSTRUCTIONS, COUNTED)
-        .named("follower-instructions")
-        .goal(AtMost(12_000.0)),
+        .named("follower-instructions"),
     alone("RF 3, one Produce request: leader's allocations", LEADER_ALLOCATIONS, COUNTED)
-        .named("leader-allocations")
-        .goal(AtMost(8.0)),
+        .named("leader-allocations"),
     alone("RF 3, one Produce request: follower's allocations", FOLLOWER_ALLOCATIONS, COUNTED)
-        .named("follower-allocations")
-        .goal(AtMost(3.0)),
-    versus("One offset commit: coordinator's instructions", COUNT_COMMIT, COUNTED, OLD_COUNTED)
-        .goal(AtMost(0.5)),
-    versus("One heartbeat: coordinator's instructions", COUNT_HEARTBEAT, COUNTED, OLD_COUNTED)
-        .goal(AtMost(0.5)),
+        .named("follower-allocations"),
+    versus("One offset commit: coordinator's instructions", COUNT_COMMIT, COUNTED, OLD_COUNTED),
+    versus("One heartbeat: coordinator's instructions", COUNT_HEARTBEAT, COUNTED, OLD_COUNTED),
     BULK_ROW,
-    BULK_ROW.against_bare("bare-bulk").goal(AtMost(1.3)),
+    BULK_ROW.against_bare("bare-bulk"),
     PACED_ROW,
-    PACED_ROW.against_bare("bare-paced").goal(AtMost(1.3)),
+    PACED_ROW.against_bare("bare-paced"),
     LZ4_ROW,
-    LZ4_ROW.against_bare("bare-lz4").goal(AtMost(1.3)),
+    LZ4_ROW.against_bare("bare-lz4"),
     ZSTD_ROW,
-    ZSTD_ROW.against_bare("bare-zstd").goal(AtMost(1.3)),
+    ZSTD_ROW.against_bare("bare-zstd"),
     SMALL_ROW,
-    SMALL_ROW.against_bare("bare-small").goal(AtMost(2.0)),
+    SMALL_ROW.against_bare("bare-small"),
     alone("RF 3, unbatched 100 B records beside 3,000 idle partitions: CPU", RF3_IDLE, CORELANE_3)
-        .against((RF3_SMALL, CORELANE_3), "without them")
-        .goal(AtMost(1.25)),
-    versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
-        .goal(AtMost(0.5)),
+        .against((RF3_SMALL, CORELANE_3), "without them"),
+    versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3),
     FLEET_ROW,
-    FLEET_ROW
-        .against((FLEET, OLD_FLEET), "release 0.2.0")
-        .named("fleet-release")
-        .in_one_run()
-        .goal(AtMost(0.6)),
+    FLEET_ROW.against((FLEET, OLD_FLEET), "release 0.2.0").named("fleet-release").in_one_run(),
     versus(
         "RF 3, TLS, keys, lz4, groups, 1,000 partitions: CPU",
         NORMAL,
@@ -179,8 +154,7 @@ pub(super) const ROWS: &[Row] = &[
         CORELANE_3,
         KAFKA_3,
     )
-    .needs((RF3_PEAK, KAFKA_3))
-    .goal(AtMost(0.2)),
+    .needs((RF3_PEAK, KAFKA_3)),
     versus("RF 3, 2 ms between brokers: produce p50", ZONES, CORELANE_ZONES, KAFKA_ZONES),
     versus(
         "RF 3, 2 ms between brokers: produce p99",
@@ -191,8 +165,7 @@ pub(super) const ROWS: &[Row] = &[
     .named("zones-p99"),
     alone("RF 3, 48 partitions, `flush.messages=1`: produce p99", SYNCED, CORELANE_3)
         .against((UNSYNCED, CORELANE_3), "without syncs")
-        .minimal(MINIMAL_SYNCED)
-        .goal(AtMost(2.5)),
+        .minimal(MINIMAL_SYNCED),
     on_volumes("Limited volumes, steady writes: produce p99", VOLUME_STEADY),
     on_volumes("Limited volumes, 400 slow partitions: disk writes", VOLUME_WIDE),
     on_volumes("Limited volumes, 200 partitions, `flush.messages=1`: produce p99", VOLUME_SYNCED),
@@ -203,32 +176,25 @@ pub(super) const ROWS: &[Row] = &[
         VOLUME_RESTART.column(volumes::READ_SHARE, "%"),
     )
     .named("volume-restart-reads"),
-    versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
-        .goal(AtMost(0.1)),
-    versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
-    versus("One node, unbatched 100 B records: CPU", SMALL, CORELANE_1, KAFKA_1).goal(AtMost(0.2)),
+    versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3),
+    versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE),
+    versus("One node, unbatched 100 B records: CPU", SMALL, CORELANE_1, KAFKA_1),
     alone("One node, unbatched 100 B records, 10,000 ACLs: CPU", ACLS, AUTHORIZER)
-        .against((SMALL, CORELANE_1), "no authorizer")
-        .goal(AtMost(1.03)),
+        .against((SMALL, CORELANE_1), "no authorizer"),
     cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
     cores("cores-small", "One node on two cores, unbatched 100 B records: CPU", SMALL),
     versus("One node on all cores but the client's: peak throughput", SCALING, CORELANE_1, KAFKA_1)
         .in_one_run(),
     alone("A request for 64 partitions on 64 shards: CPU", WIDE_CPU, SHARDS_64)
         .against((WIDE_CPU, SHARDS_2), "2 shards")
-        .named("shards-wide")
-        .goal(AtMost(3.0)),
+        .named("shards-wide"),
     versus("One node: idle memory", MEMORY, CORELANE_1, KAFKA_1),
     versus("One core, `acks=1`: peak throughput", PEAK, CORELANE_PINNED, BARE_PINNED),
     versus("One core at half of Kafka's peak: produce p99", LATENCY, CORELANE_PINNED, BARE_PINNED)
-        .needs((PEAK, KAFKA_PINNED))
-        .goal(AtMost(1.5)),
-    versus("One core, 500 keyed producers", KEYED, CORELANE_PINNED, KAFKA_PINNED)
-        .goal(AtLeast(5.0)),
-    versus("One core: 10,000 new topics acknowledged", TOPICS, CORELANE_PINNED, KAFKA_PINNED)
-        .goal(AtMost(1.0 / 3.0)),
-    alone("One node: restart after `kill -9` with 10,000 partitions", RESTART, CORELANE_1)
-        .goal(AtMost(2_000.0)),
+        .needs((PEAK, KAFKA_PINNED)),
+    versus("One core, 500 keyed producers", KEYED, CORELANE_PINNED, KAFKA_PINNED),
+    versus("One core: 10,000 new topics acknowledged", TOPICS, CORELANE_PINNED, KAFKA_PINNED),
+    alone("One node: restart after `kill -9` with 10,000 partitions", RESTART, CORELANE_1),
     versus("One node: compaction CPU", COMPACTION, CORELANE_CLEANER, KAFKA_CLEANER),
     large_metadata("metadata", "The metadata of 100,000 partitions: restart", METADATA),
     large_metadata(
@@ -241,47 +207,34 @@ pub(super) const ROWS: &[Row] = &[
         "The metadata of 100,000 partitions: memory",
         METADATA.column(metadata::MEMORY, "MB"),
     ),
-    alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
-        .goal(AtMost(1_000.0)),
-    versus("One node, producing 1 KB records over TLS: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
-        .goal(AtMost(0.5)),
-    versus("One node, fetching 1 KB records over TLS: CPU", TLS_FETCH, CORELANE_TLS, KAFKA_TLS)
-        .goal(AtMost(0.5)),
+    alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4),
+    versus("One node, producing 1 KB records over TLS: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS),
+    versus("One node, fetching 1 KB records over TLS: CPU", TLS_FETCH, CORELANE_TLS, KAFKA_TLS),
     alone("Produce p99 beside 500 TLS handshakes/s", HANDSHAKES, CORELANE_TLS)
-        .against((NO_HANDSHAKES, CORELANE_TLS), "without them")
-        .goal(AtMost(2.0)),
-    alone("Memory of an idle TLS connection", TLS_IDLE, CORELANE_TLS).goal(AtMost(32.0)),
+        .against((NO_HANDSHAKES, CORELANE_TLS), "without them"),
+    alone("Memory of an idle TLS connection", TLS_IDLE, CORELANE_TLS),
     alone("RF 3, unbatched 100 B records, on epoll: CPU", EPOLL_SMALL, EPOLL_3)
-        .against((EPOLL_SMALL, CORELANE_3), "io_uring")
-        .goal(AtMost(1.3)),
+        .against((EPOLL_SMALL, CORELANE_3), "io_uring"),
     on_glommio("glommio", "RF 3, unbatched 100 B records, on glommio: CPU", EPOLL_SMALL),
     on_glommio("glommio-bulk", "RF 3, 1 KB records, on glommio: CPU", BACKEND_BULK),
     on_glommio("glommio-paced", "RF 3, 5,000 records/s, on glommio: CPU", BACKEND_PACED),
     alone("One core, 500 keyed producers, with metrics", METRICS, ADMIN_PINNED)
-        .against((METRICS, CORELANE_PINNED), "without them")
-        .goal(AtLeast(0.98)),
+        .against((METRICS, CORELANE_PINNED), "without them"),
     alone("Produce p99 beside scrapes of 10,000 partitions", SCRAPES, ADMIN)
-        .against((NO_SCRAPES, ADMIN), "without them")
-        .goal(AtMost(1.1)),
-    versus("Consumer group heartbeats", HEARTBEATS, CORELANE_GROUPS, KAFKA_GROUPS)
-        .goal(AtLeast(5.0)),
-    versus("RF 3, 500 consumers: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS)
-        .goal(AtLeast(5.0)),
-    versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(3.0)),
+        .against((NO_SCRAPES, ADMIN), "without them"),
+    versus("Consumer group heartbeats", HEARTBEATS, CORELANE_GROUPS, KAFKA_GROUPS),
+    versus("RF 3, 500 consumers: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS),
+    versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS),
     versus("RF 3, Zipf keys, three groups: end-to-end p99", FAN_OUT, CORELANE_GROUPS, KAFKA_GROUPS),
     versus("RF 3, Zipf keys, three groups: CPU", FAN_OUT_CPU, CORELANE_GROUPS, KAFKA_GROUPS)
         .named("fan-out-cpu"),
     versus("RF 3: a group drains a backlog", DRAIN, CORELANE_GROUPS, KAFKA_GROUPS),
     versus("RF 3, transactions of 100 ms: end-to-end p99", TXN_STREAM, CORELANE_TXN_3, KAFKA_TXN_3),
-    versus("1,000 members converge on 10,000 partitions", CONVERGE, CORELANE_LARGE, KAFKA_LARGE)
-        .goal(AtMost(1.0)),
-    alone("A group of 1,000 members: memory growth", GROUP_MEMORY, CORELANE_LARGE)
-        .goal(AtMost(50.0)),
-    alone("A group of 1,000 members: longest hold of the shard", GROUP_HOLD, LARGE_PINNED)
-        .goal(AtMost(5.0)),
+    versus("1,000 members converge on 10,000 partitions", CONVERGE, CORELANE_LARGE, KAFKA_LARGE),
+    alone("A group of 1,000 members: memory growth", GROUP_MEMORY, CORELANE_LARGE),
+    alone("A group of 1,000 members: longest hold of the shard", GROUP_HOLD, LARGE_PINNED),
     versus("RF 3, 100 transactional producers", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3)
-        .named("txn-rf3-100")
-        .goal(AtLeast(5.0)),
+        .named("txn-rf3-100"),
     visibility(
         "txn-rf3-100-p99",
         "RF 3, 100 transactional producers: p99 to visibility",
@@ -290,8 +243,7 @@ pub(super) const ROWS: &[Row] = &[
         KAFKA_TXN_3,
     ),
     versus("RF 3, one transactional producer", TXN_1, CORELANE_TXN_3, KAFKA_TXN_3)
-        .named("txn-rf3-1")
-        .goal(AtLeast(5.0)),
+        .named("txn-rf3-1"),
     visibility(
         "txn-rf3-1-p99",
         "RF 3, one transactional producer: p99 to visibility",
@@ -300,8 +252,7 @@ pub(super) const ROWS: &[Row] = &[
         KAFKA_TXN_3,
     ),
     versus("One node, 100 transactional producers", TXN_100, CORELANE_TXN_1, KAFKA_TXN_1)
-        .named("txn-rf1-100")
-        .goal(AtLeast(5.0)),
+        .named("txn-rf1-100"),
     visibility(
         "txn-rf1-100-p99",
         "One node, 100 transactional producers: p99 to visibility",
@@ -310,8 +261,7 @@ pub(super) const ROWS: &[Row] = &[
         KAFKA_TXN_1,
     ),
     versus("One node, one transactional producer", TXN_1, CORELANE_TXN_1, KAFKA_TXN_1)
-        .named("txn-rf1-1")
-        .goal(AtLeast(5.0)),
+        .named("txn-rf1-1"),
     visibility(
         "txn-rf1-1-p99",
         "One node, one transactional producer: p99 to visibility",
@@ -319,70 +269,55 @@ pub(super) const ROWS: &[Row] = &[
         CORELANE_TXN_1,
         KAFKA_TXN_1,
     ),
-    alone("100,000 transactional ids: memory growth", TXN_IDS, CORELANE_IDS).goal(AtMost(100.0)),
+    alone("100,000 transactional ids: memory growth", TXN_IDS, CORELANE_IDS),
     alone(
         "100,000 transactional ids: reload",
         TXN_IDS.column(transactions::RELOAD, "ms"),
         CORELANE_IDS,
     )
-    .named("txn-reload")
-    .goal(AtMost(1_000.0)),
-    alone("Planning a rebalance of 200 brokers and 200,000 partitions", PLAN, CORELANE_1)
-        .goal(AtMost(1_000.0)),
-    planned("plan-slice", "Rebalance plan: longest slice of planning", balancing::SLICE, "ms")
-        .goal(AtMost(20.0)),
+    .named("txn-reload"),
+    alone("Planning a rebalance of 200 brokers and 200,000 partitions", PLAN, CORELANE_1),
+    planned("plan-slice", "Rebalance plan: longest slice of planning", balancing::SLICE, "ms"),
     planned(
         "plan-counts",
         "Rebalance plan: spread of leaders and replicas",
         balancing::COUNT_SPREAD,
         "partitions",
-    )
-    .goal(AtMost(1.0)),
+    ),
     planned(
         "plan-bytes",
         "Rebalance plan: a broker's bytes, furthest from the mean",
         balancing::BYTE_SPREAD,
         "%",
-    )
-    .goal(AtMost(10.0)),
+    ),
     planned(
         "plan-copied",
         "Rebalance plan: data moved against a lower bound",
         balancing::COPIED,
         "times",
-    )
-    .goal(AtMost(1.2)),
+    ),
     planned(
         "plan-again",
         "Rebalance plan: moves left for a second plan",
         balancing::FURTHER_MOVES,
         "moves",
-    )
-    .goal(AtMost(0.0)),
+    ),
     alone("RF 3, a rebalance from three nodes to four: produce p99", REBALANCE, CORELANE_GROWN)
-        .against((REBALANCE.column(balancing::QUIET_P99, "ms"), CORELANE_GROWN), "before it")
-        .goal(AtMost(2.0)),
+        .against((REBALANCE.column(balancing::QUIET_P99, "ms"), CORELANE_GROWN), "before it"),
     alone("Tiering to S3 at RF 3 and 25 MB/s: produce p99", TIERED_P99, S3_3)
-        .against((TIERED_P99.column(tiered::WITHOUT_UPLOADS, "ms"), S3_3), "without tiering")
-        .goal(AtMost(1.2)),
-    versus("Tiering to a directory: upload CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED)
-        .goal(AtMost(0.5)),
+        .against((TIERED_P99.column(tiered::WITHOUT_UPLOADS, "ms"), S3_3), "without tiering"),
+    versus("Tiering to a directory: upload CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED),
     alone("Tiering to S3: upload CPU", UPLOAD, S3_1).named("tiered-upload-s3"),
     versus("Tiered replay from a directory", REPLAY, CORELANE_TIERED, KAFKA_TIERED)
-        .named("tiered-replay")
-        .goal(AtLeast(2.0)),
+        .named("tiered-replay"),
     alone("Tiered replay from S3 that responds 30 ms late", LATE_REPLAY, S3_1)
-        .against((REPLAY, S3_1), "on time")
-        .goal(AtLeast(0.8)),
-    alone("100 remote readers, 100,000 remote segments: peak memory", TIERED_MEMORY, S3_1)
-        .goal(AtMost(512.0)),
-    alone("`corelane topic list` with 3,000 partitions", CLI_LIST, CORELANE_3).goal(AtMost(50.0)),
+        .against((REPLAY, S3_1), "on time"),
+    alone("100 remote readers, 100,000 remote segments: peak memory", TIERED_MEMORY, S3_1),
+    alone("`corelane topic list` with 3,000 partitions", CLI_LIST, CORELANE_3),
     alone("`corelane produce`, a million lines", CLI_PRODUCE, CORELANE_3)
-        .against((KCAT_PRODUCE, CORELANE_3), "kcat")
-        .goal(AtMost(1.0)),
+        .against((KCAT_PRODUCE, CORELANE_3), "kcat"),
     alone("`corelane consume`, a million lines", CLI_CONSUME, CORELANE_3)
-        .against((KCAT_CONSUME, CORELANE_3), "kcat")
-        .goal(AtMost(1.0)),
+        .against((KCAT_CONSUME, CORELANE_3), "kcat"),
 ];
 
 const BULK_ROW: Row = replicated("RF 3, 1 KB records, full speed: CPU", RF3_BULK);
@@ -401,6 +336,7 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("What if many segments roll at once?", "wide-p99"),
     ("What does syncing every record cost?", VOLUME_SYNCED.name),
     ("What does typical traffic cost?", NORMAL.name),
+    ("What is the latency between zones?", ZONES.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
     ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
@@ -705,8 +641,7 @@ pub(super) const SOAK: Job =
 
 /// The jobs that [`QUESTIONS`] or [`HEADLINES`] show, each after the one that it needs.
 pub(super) fn shown_jobs(lines: &[(&str, &str)]) -> Vec<Job> {
-    let rows = lines.iter().map(|(_, name)| Row::by_name(name));
-    rows.flat_map(|row| row.needs.into_iter().chain(row.compared())).collect()
+    lines.iter().flat_map(|(_, name)| Row::by_name(name).shown_jobs()).collect()
 }
 
 /// The lines of the table of sustained runs, each with its title.
@@ -779,7 +714,6 @@ pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row 
         title,
         subject,
         baseline: None,
-        goal: None,
         minimal: None,
         needs_one_run: false,
         needs: None,
@@ -804,10 +738,7 @@ const fn large_metadata(name: &'static str, title: &'static str, load: Load) -> 
 }
 
 const fn on_glommio(name: &'static str, title: &'static str, load: Load) -> Row {
-    alone(title, load, GLOMMIO_3)
-        .against((load, CORELANE_3), "io_uring")
-        .named(name)
-        .goal(AtMost(1.6))
+    alone(title, load, GLOMMIO_3).against((load, CORELANE_3), "io_uring").named(name)
 }
 
 const fn visibility(
@@ -818,11 +749,11 @@ const fn visibility(
     kafka: Setup,
 ) -> Row {
     let p99 = load.column(transactions::VISIBLE_P99, "ms");
-    versus(title, p99, setup, kafka).named(name).goal(AtMost(0.33))
+    versus(title, p99, setup, kafka).named(name)
 }
 
 const fn beside_backlog(title: &'static str, load: Load) -> Row {
-    let row = alone(title, load, CORELANE_RETENTION).goal(AtMost(2.0));
+    let row = alone(title, load, CORELANE_RETENTION);
     row.against((UNDISTURBED, CORELANE_RETENTION), "without it")
         .needs((SUSTAINED_LATENCY, CORELANE_RETENTION))
         .minimal(load)
@@ -830,21 +761,17 @@ const fn beside_backlog(title: &'static str, load: Load) -> Row {
 
 const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
     let row = alone(title, load, TWO_CORES).against((load, ONE_CORE), "one core");
-    row.named(name).goal(AtMost(1.15))
+    row.named(name)
 }
 
 impl Row {
-    /// The row of a question or a headline.
+    /// The row of a goal, a question or a headline.
     pub(super) fn by_name(name: &str) -> &'static Self {
         ROWS.iter().find(|row| row.name == name).expect("the pages name only rows that exist")
     }
 
     pub(super) const fn against(self, job: Job, label: &'static str) -> Self {
         Self { baseline: Some((job, label)), ..self }
-    }
-
-    pub(super) const fn goal(self, goal: Bound) -> Self {
-        Self { goal: Some(goal), ..self }
     }
 
     /// The same subject beside three nodes of the bare program.
@@ -871,7 +798,12 @@ impl Row {
 
     /// In the order in which they must run.
     pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
-        self.needs.into_iter().chain(self.compared()).chain(self.minimal)
+        self.shown_jobs().chain(self.minimal)
+    }
+
+    /// The same without the minimal program.
+    pub(super) fn shown_jobs(&self) -> impl Iterator<Item = Job> {
+        self.needs.into_iter().chain(self.compared())
     }
 
     /// The baseline, if there is one, and the subject.

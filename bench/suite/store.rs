@@ -1,11 +1,17 @@
 //! Results on disk: one JSON file for each load on each setup.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+
+/// Fewer passes say too little about the spread.
+const SPREAD_PASSES_MIN: usize = 3;
+/// The key of the value's spread, beside those of the columns.
+const VALUE: &str = "value";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,11 +31,38 @@ pub(super) struct Measurement {
     pub(super) commit: String,
     /// When its run of the suite started, in seconds since 1970.
     pub(super) run: Option<u64>,
+    /// The lowest and the highest of each figure in the passes of that run, if it had enough.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) spread: BTreeMap<String, [f64; 2]>,
 }
 
 impl Measurement {
     pub(super) fn of(value: f64) -> Self {
         Self { value: Some(value), rounds: vec![value], ..Self::default() }
+    }
+
+    /// The median of one or more passes with their spread, or a pass that has failed.
+    pub(super) fn median_of(passes: &mut [Self]) -> Self {
+        passes.sort_by(|a, b| a.value.partial_cmp(&b.value).unwrap_or(Ordering::Equal));
+        if passes[0].value.is_none() {
+            return passes[0].clone();
+        }
+        let (median, mut spread) = (&passes[passes.len() / 2], BTreeMap::new());
+        let columns = median.table.iter().take(1).flat_map(BTreeMap::keys);
+        for column in columns.map(|name| Some(name.as_str())).chain([None]) {
+            let mut figures = Vec::from_iter(passes.iter().filter_map(|it| it.figure(column)));
+            figures.sort_by(f64::total_cmp);
+            if figures.len() >= SPREAD_PASSES_MIN {
+                let ends = [figures[0], figures[figures.len() - 1]];
+                spread.insert(column.unwrap_or(VALUE).to_owned(), ends);
+            }
+        }
+        Self { spread, ..median.clone() }
+    }
+
+    /// The spread of the [figure](Self::figure) of `column`.
+    pub(super) fn spread_of(&self, column: Option<&str>) -> Option<[f64; 2]> {
+        self.spread.get(column.unwrap_or(VALUE)).copied()
     }
 
     /// The machine, and the limit on its memory if there was one.

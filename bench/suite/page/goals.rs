@@ -1,217 +1,168 @@
-//! Judges the performance goals, and renders their table.
+//! Renders the table of the performance goals.
 
 use loadgen::number;
 
 use super::table::{Table, relative_value, stored};
 use crate::statistics::ratio;
-use crate::suite::rows::{Bound, ROWS, Row};
+use crate::suite::goals::{Bound, GOALS, Goal, Verdict};
+use crate::suite::rows::{Job, Row};
 use crate::suite::store::Store;
 
-const HEADING: &str = "| Measurement | Corelane | Baseline | Ratio | Goal | Result | Source |\n\
-                       |---|--:|--:|--:|--:|---|---|";
-const MISSED: &str = "**missed**";
-/// How much worse than the minimal program Corelane may be where that misses a goal.
-const MINIMAL_FACTOR: f64 = 1.5;
+const HEADING: &str = "\
+    | Measurement | Corelane | Baseline | Ratio | Range | Goal | Result | Name |\n\
+    |---|--:|--:|--:|--:|--:|---|---|";
 
-/// The suite's rows that have a goal, and then the goals of `other_goals.txt`.
-pub(in crate::suite) fn goal_table(store: &Store) -> Result<String, String> {
-    let jobs = ROWS.iter().filter(|row| row.goal.is_some()).flat_map(Row::compared);
+pub(in crate::suite) fn goal_table(store: &Store) -> String {
+    let jobs = GOALS.iter().flat_map(|goal| Row::by_name(goal.row).compared());
     let mut table = Table::new(store, HEADING, jobs);
-    for row in ROWS {
-        let Some(goal) = row.goal else { continue };
-        let [value, baseline, ratio] = table.comparison(row);
-        let bound = bound_text(goal, row.baseline.is_none().then_some(row.subject.0.unit));
-        let (result, name) = (judge(store, row, goal), format!("`{}`", row.name));
-        table.push(&[row.title, &value, &baseline, &ratio, &bound, result, &name]);
+    for goal in GOALS {
+        let row = Row::by_name(goal.row);
+        let (cells, range) = (table.comparison(row).join(" | "), range(store, row, goal));
+        let result = match range.map(|range| goal.bound.judge(range)) {
+            Some(Verdict::Met) => "met",
+            Some(Verdict::Missed) => "**missed**",
+            Some(Verdict::WithinNoise) => "within the noise",
+            None => "not judged",
+        };
+        let range = range.map_or(number(None), |ends| ends.map(Some).map(number).join("–"));
+        let bound = bound_text(goal.bound, row.baseline.is_none().then_some(row.subject.0.unit));
+        table.push(&[row.title, &cells, &range, &bound, result, &format!("`{}`", row.name)]);
     }
-    let mut method = String::new();
-    for line in include_str!("other_goals.txt").lines() {
-        if let Some(section) = line.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
-            let anchor = section.to_lowercase().replace(' ', "-");
-            method = format!("[method](benchmarking.md#{anchor})");
-        } else if !line.is_empty() && !line.starts_with('#') {
-            let cells =
-                other_goal(line).ok_or_else(|| format!("other_goals.txt: invalid: {line}"))?;
-            table.push(&[&cells, &method]);
-        }
-    }
-    Ok(table.finish())
+    table.finish()
 }
 
-fn judge(store: &Store, row: &Row, goal: Bound) -> &'static str {
-    let minimal = row.minimal.and_then(|job| relative_value(store, row, job));
-    let value = relative_value(store, row, row.subject);
-    let value = value.filter(|_| !row.needs_one_run || is_from_one_run(store, row));
-    value.map_or("not judged", |value| verdict(goal, value, minimal))
+/// The lowest and the highest result to expect of another run, if the row can be judged.
+fn range(store: &Store, row: &Row, goal: &Goal) -> Option<[f64; 2]> {
+    let value = relative_value(store, row, row.subject)?;
+    let assumed = [value / goal.noise, value * goal.noise];
+    if is_from_one_run(store, row) {
+        Some(measured_range(store, row).unwrap_or(assumed))
+    } else {
+        (!row.needs_one_run).then_some(assumed)
+    }
+}
+
+fn measured_range(store: &Store, row: &Row) -> Option<[f64; 2]> {
+    let spread = |job: Job| stored(store, job)?.spread_of(job.0.column);
+    let [low, high] = spread(row.subject)?;
+    let [baseline_low, baseline_high] = row.baseline.map_or(Some([1.0; 2]), |it| spread(it.0))?;
+    Some([ratio(Some(low), Some(baseline_high))?, ratio(Some(high), Some(baseline_low))?])
 }
 
 /// The machine's speed varies between runs.
 fn is_from_one_run(store: &Store, row: &Row) -> bool {
-    let runs = Vec::from_iter(row.compared().map(|job| stored(store, job).and_then(|it| it.run)));
-    matches!(runs[..], [Some(baseline), Some(subject)] if subject == baseline)
-}
-
-/// All cells but the last for a line of `other_goals.txt`, or `None` if it is malformed.
-fn other_goal(line: &str) -> Option<String> {
-    let parse = |text: &str| text.replace(',', "").parse::<f64>().ok();
-    let fields = Vec::from_iter(line.split('|').map(str::trim));
-    let (&[title, value, unit, goal], baseline) = fields.split_first_chunk::<4>()?;
-    let goal = match goal.split_once(' ')? {
-        ("≤", limit) => Bound::AtMost(parse(limit)?),
-        ("≥", limit) => Bound::AtLeast(parse(limit)?),
-        _ => return None,
-    };
-    let (judged, comparison) = match *baseline {
-        [] => (parse(value)?, " | ".to_owned()),
-        [label, other] => {
-            let judged = ratio(parse(value), parse(other))?;
-            (judged, format!("{label}: {other} {unit} | {}", number(Some(judged))))
-        }
-        _ => return None,
-    };
-    let bound = bound_text(goal, baseline.is_empty().then_some(unit));
-    let result = verdict(goal, judged, None);
-    Some(format!("{title} | {value} {unit} | {comparison} | {bound} | {result}"))
+    let run = |job: Job| stored(store, job)?.run;
+    run(row.subject).is_some_and(|own| row.compared().all(|job| run(job) == Some(own)))
 }
 
 /// A bound on a ratio has no unit.
-fn bound_text(goal: Bound, unit: Option<&str>) -> String {
-    let (sign, limit) = match goal {
+fn bound_text(bound: Bound, unit: Option<&str>) -> String {
+    let (sign, limit) = match bound {
         Bound::AtMost(limit) => ('≤', limit),
         Bound::AtLeast(limit) => ('≥', limit),
     };
     format!("{sign} {} {}", number(Some(limit)), unit.unwrap_or_default()).trim_end().to_owned()
 }
 
-fn verdict(goal: Bound, value: f64, minimal: Option<f64>) -> &'static str {
-    let meets = |bound, value| match bound {
-        Bound::AtMost(limit) => value <= limit,
-        Bound::AtLeast(limit) => value >= limit,
-    };
-    let fallback = minimal.filter(|it| !meets(goal, *it)).map(|minimal| match goal {
-        Bound::AtMost(_) => Bound::AtMost(minimal * MINIMAL_FACTOR),
-        Bound::AtLeast(_) => Bound::AtLeast(minimal / MINIMAL_FACTOR),
-    });
-    if meets(goal, value) {
-        "met"
-    } else if fallback.is_some_and(|bound| meets(bound, value)) {
-        "**missed**, as by the minimal program"
-    } else {
-        MISSED
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
+    use crate::suite::page::result_table;
     use crate::suite::store::Measurement;
 
-    fn check_line(store: &Store, name: &str, cells: &str) {
-        let table = goal_table(store).unwrap();
-        assert!(table.contains(&format!("| {cells} | `{name}` |")), "{cells}\n{table}");
+    /// Stores a row's baseline and subject, and expects the last cells of its line in a table.
+    fn check(name: &str, results: &[Measurement], cells: &str) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let (store, row) = (Store::open(directory.path().to_owned()).unwrap(), Row::by_name(name));
+        for ((load, setup), result) in row.compared().zip(results) {
+            store.put(load.name, setup.name, result).unwrap();
+        }
+        let tables = goal_table(&store) + &result_table(&store, &[*row]);
+        assert!(tables.contains(&format!("| {cells} | `{name}` |")), "{cells}\n{tables}");
+        tables
+    }
+
+    /// The result of a run whose passes had these values, and their squares as the p99.
+    fn passes(run: u64, values: &[f64]) -> Measurement {
+        let pass = |value: &f64| Measurement {
+            table: vec![[("p99".to_owned(), value * value)].into()],
+            run: Some(run),
+            ..Measurement::of(*value)
+        };
+        Measurement::median_of(&mut Vec::from_iter(values.iter().map(pass)))
+    }
+
+    #[test]
+    fn a_single_pass_has_no_verdict_within_the_usual_noise() {
+        for (value, cells) in [
+            (1_200.0, "800–1,800 | ≤ 2,000 ms | met"),
+            (1_500.0, "1,000–2,250 | ≤ 2,000 ms | within the noise"),
+            (2_700.0, "1,800–4,050 | ≤ 2,000 ms | within the noise"),
+            (3_300.0, "2,200–4,950 | ≤ 2,000 ms | **missed**"),
+        ] {
+            check("restart", &[passes(1, &[value])], cells);
+        }
+    }
+
+    #[test]
+    fn three_passes_of_one_run_replace_the_usual_noise_with_their_spread() {
+        let kafka = passes(1, &[10.0, 8.0, 10.0]);
+        for (corelane, cells) in [
+            (passes(1, &[7.0, 6.0, 6.0]), "0.600–0.875 | ≤ 0.500 | **missed**"),
+            (passes(1, &[1.0, 6.0, 1.0]), "0.100–0.750 | ≤ 0.500 | within the noise"),
+            (passes(1, &[6.0, 6.0]), "0.400–0.900 | ≤ 0.500 | within the noise"),
+            (passes(2, &[7.0, 6.0, 6.0]), "0.400–0.900 | ≤ 0.500 | within the noise"),
+        ] {
+            check("normal", &[kafka.clone(), corelane], cells);
+        }
+        let restarts = passes(1, &[1_900.0, 1_700.0, 1_800.0]);
+        check("restart", &[restarts], "1,700–1,900 | ≤ 2,000 ms | met");
+    }
+
+    #[test]
+    fn a_row_judges_its_own_column_of_a_shared_result() {
+        let results = [passes(1, &[10.0; 3]), passes(1, &[2.0, 3.0, 4.0])];
+        let cells = "9.00 ms | Kafka: 100 ms | 0.090 | 0.040–0.160 | ≤ 0.200 | met";
+        check("normal-p99", &results, cells);
+        check("normal-p99", &[10.0, 1.0].map(Measurement::of), "≤ 0.200 | not judged");
     }
 
     #[test]
     fn the_ratio_to_the_bare_program_is_judged_only_within_one_run() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().to_owned()).unwrap();
-        let put = |setup, value, run| {
-            store.put("rf3-bulk", setup, &Measurement { run, ..Measurement::of(value) }).unwrap();
-        };
-        for (value, run, bare_run, expected) in [
-            (13.0, Some(1), Some(1), "met"),
-            (13.1, Some(1), Some(1), MISSED),
-            (13.0, Some(2), Some(1), "not judged"),
-            (13.0, None, None, "not judged"),
+        for (runs, expected) in [
+            ([Some(1), Some(1)], "**missed**"),
+            ([Some(1), Some(2)], "not judged"),
+            ([None, None], "not judged"),
         ] {
-            put("corelane-beside-bare", value, run);
-            put("bare-3", 10.0, bare_run);
-            check_line(&store, "bare-bulk", &format!("≤ 1.30 | {expected}"));
+            let results = [(10.0, runs[0]), (30.0, runs[1])];
+            let results = results.map(|(value, run)| Measurement { run, ..Measurement::of(value) });
+            check("bare-bulk", &results, &format!("≤ 1.30 | {expected}"));
         }
     }
 
     #[test]
     fn only_instruction_counts_are_compared_between_machines() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().to_owned()).unwrap();
+        let on = |machine: &str, value| Measurement {
+            machine: machine.to_owned(),
+            ..Measurement::of(value)
+        };
         for (name, machine, expected) in [
-            ("rf3-wide", "M, 9 MB of memory", "0.250 | ≤ 0.500 | met"),
-            ("rf3-wide", "N", "– | ≤ 0.500 | not judged"),
-            ("count-commit", "N", "0.250 | ≤ 0.500 | met"),
+            ("normal", "M, 9 MB of memory", "0.250 | 0.167–0.375 | ≤ 0.500 | met"),
+            ("normal", "N", "– | – | ≤ 0.500 | not judged"),
+            ("count-commit", "N", "0.250"),
         ] {
-            let results = [(4.0, machine), (1.0, "M")];
-            for ((load, setup), (value, machine)) in Row::by_name(name).compared().zip(results) {
-                let result = Measurement { machine: machine.to_owned(), ..Measurement::of(value) };
-                store.put(load.name, setup.name, &result).unwrap();
-            }
-            check_line(&store, name, expected);
+            check(name, &[on(machine, 4.0), on("M", 1.0)], expected);
         }
-    }
-
-    #[test]
-    fn a_row_judges_its_own_column_of_a_shared_result() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().to_owned()).unwrap();
-        let table = vec![BTreeMap::from([("leader allocations".to_owned(), 7.0)])];
-        let result = Measurement { table, ..Measurement::of(31_000.0) };
-        store.put("count-produce", "corelane-counted", &result).unwrap();
-        let cells = "31,000 instructions |  |  | ≤ 28,000 instructions | **missed**";
-        check_line(&store, "leader-instructions", cells);
-        let cells = "7.00 allocations |  |  | ≤ 8.00 allocations | met";
-        check_line(&store, "leader-allocations", cells);
-        check_line(&store, "follower-allocations", "≤ 3.00 allocations | not judged");
     }
 
     #[test]
     fn a_goal_is_judged_only_from_measured_values() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().to_owned()).unwrap();
-        let check = |setup, result: Measurement, cells: &str| {
-            store.put("small", setup, &result).unwrap();
-            check_line(&store, "small", cells);
-        };
-        let cells = "2.00 µs/record | Kafka: not measured | – | ≤ 0.200 | not judged";
-        check("corelane-1", Measurement::of(2.0), cells);
-        check("kafka-1", Measurement::of(10.0), "Kafka: 10.0 µs/record | 0.200 | ≤ 0.200 | met");
+        let cells = "not measured | Kafka: 5.00 µs/record | – | – | ≤ 0.500 | not judged";
+        check("normal", &[Measurement::of(5.0)], cells);
         let cold = Measurement { still_warming: true, ..Measurement::of(5.0) };
-        check("kafka-1", cold, "Kafka: 5.00 µs/record [1] | 0.400 | ≤ 0.200 | **missed**");
         let failed = Measurement { note: "Failed: x".into(), ..Measurement::default() };
-        let cells = "failed [1] | Kafka: 5.00 µs/record [2] | – | ≤ 0.200 | not judged";
-        check("corelane-1", failed, cells);
-        assert!(goal_table(&store).unwrap().contains("\n[1] Failed: x.\n\n[2] The warm-up ended"));
-    }
-
-    #[test]
-    fn a_goal_of_the_file_is_judged_from_its_figures() {
-        for (line, expected) in [
-            ("a | 1,600 | ms | ≤ 1,000", Some("a | 1,600 ms |  |  | ≤ 1,000 ms | **missed**")),
-            ("a | 6 | s | ≤ 2 | b | 3", Some("a | 6 s | b: 3 s | 2.00 | ≤ 2.00 | met")),
-            ("a | 6 | s | ≥ 3 | b | 3", Some("a | 6 s | b: 3 s | 2.00 | ≥ 3.00 | **missed**")),
-            ("a | 6 | s | ≤ 2 | b", None),
-            ("a | six | s | ≤ 2", None),
-            ("a | 6 | s | < 2", None),
-        ] {
-            assert_eq!(other_goal(line).as_deref(), expected, "{line}");
-        }
-    }
-
-    #[test]
-    fn the_minimal_program_excuses_a_miss_only_if_it_misses_too() {
-        let (at_most, at_least) = (Bound::AtMost(3.0), Bound::AtLeast(3.0));
-        let excused = "**missed**, as by the minimal program";
-        for (goal, value, minimal, expected) in [
-            (at_most, 3.0, Some(9.0), "met"),
-            (at_most, 6.0, Some(4.0), excused),
-            (at_most, 6.1, Some(4.0), "**missed**"),
-            (at_most, 3.1, Some(3.0), "**missed**"),
-            (at_most, 3.1, None, "**missed**"),
-            (at_least, 1.0, Some(1.5), excused),
-            (at_least, 0.9, Some(1.5), "**missed**"),
-            (at_least, 2.9, Some(3.0), "**missed**"),
-        ] {
-            assert_eq!(verdict(goal, value, minimal), expected, "{goal:?} {value} {minimal:?}");
-        }
+        let cells = "failed [1] | Kafka: 5.00 µs/record [2] | – | – | ≤ 0.500 | not judged";
+        let tables = check("normal", &[cold, failed], cells);
+        assert!(tables.contains("\n[1] Failed: x.\n\n[2] The warm-up ended"), "{tables}");
     }
 }
