@@ -82,16 +82,20 @@ impl Drill {
         await_that("the check prints 0", || self.operator.follow(CHECK).stdout == "0\n");
         let target = self.target.client();
         let ends = TOPICS.map(|topic| target.end_offsets(topic));
+        log_progress(&format!("{new_group} failover: the check prints 0"));
         // The page allows a fixed time for this.
         await_that("the final offsets are translated", || {
             self.translated(CURRENT).as_ref() == Some(&ends.concat())
         });
+        log_progress(&format!("{new_group} failover: the final offsets are translated"));
         mirror.stop(WAIT_TIMEOUT).expect("MirrorMaker stops");
         assert_eq!(TOPICS.map(|topic| target.end_offsets(topic)), ends, "the check passed early");
 
         self.move_applications(new_group);
         assert_eq!(self.applications.read(CURRENT), 0, "repeated records");
         assert_eq!(self.verify(new_group), self.duplicates, "duplicates in the topics");
+        assert_eq!(self.operator.follow(CHECK).ok().stdout, "0\n");
+        self.operator.follow(APPEND).ok();
     }
 
     fn fail_over_after_disaster(&mut self, new_group: &str) {
@@ -116,8 +120,11 @@ impl Drill {
         await_that("the check reports the open transaction", || {
             self.operator.follow(CHECK).fails().prints("").stderr.contains("open transaction")
         });
+        // The failed check has downloaded only the first topic.
+        self.operator.follow(APPEND).fails().says(".unmirrored");
         self.operator.run("corelane txn abort abandoned --profile $from --yes").ok();
         await_that("the check succeeds", || self.operator.follow(CHECK).status.success());
+        self.operator.follow(EMPTY).fails().says(".appended");
         self.operator.follow(APPEND).ok();
         self.duplicates = self.verify(new_group);
     }
@@ -167,6 +174,8 @@ impl Drill {
     fn reverse(&mut self) {
         self.operator.follow(EMPTY).ok();
         self.operator.swap_clusters();
+        // This would now delete the only copy.
+        self.operator.follow(EMPTY).fails().says(".appended");
         mem::swap(&mut self.source, &mut self.target);
     }
 }

@@ -12,7 +12,7 @@ use crate::campaign::log_progress;
 /// Words that identify a code block of the page.
 const VARIABLES: &str = "from=east to=west";
 const MIRROR: &str = "connect-mirror-maker.sh";
-pub(super) const CHECK: &str = "mkdir unmirrored";
+pub(super) const CHECK: &str = "corelane consume";
 pub(super) const APPEND: &str = "corelane produce";
 pub(super) const EMPTY: &str = "corelane topic delete";
 
