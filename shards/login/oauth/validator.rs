@@ -24,6 +24,10 @@ pub(crate) const UNSECURED: &str =
 const STRIMZI: &str = config::strimzi::VALIDATOR;
 pub(crate) const VALIDATORS: [&str; 2] =
     ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
+const STRIMZI_IMPLIED: &str = "sasl.server.callback.handler.class is not set, so the oauth.* \
+    options select Strimzi's validator, which rejects unsigned tokens";
+const STRIMZI_IGNORED: &str = "the oauth.* options do not affect validation, because \
+    sasl.server.callback.handler.class is not Strimzi's validator";
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds the JSON that a shard parses for an unauthenticated client.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
@@ -34,10 +38,12 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
     let options = Options { settings, jaas: &jaas };
     let handler = settings.class(HANDLER, &[SIGNED, UNSECURED, STRIMZI])?;
     // Without a handler, Kafka would ignore the keys and accept unsigned tokens.
-    let validator = match (handler, settings.get(JWKS_URL)) {
+    let mut validator = match (handler, settings.get(JWKS_URL)) {
         (Some(SIGNED), _) | (None, Some(_)) => Validator::kafka(settings, &jaas)?,
         (Some(STRIMZI), _) => Validator::strimzi(options)?,
-        (None, None) if strimzi::is_configured(options) => Validator::strimzi(options)?,
+        (None, None) if strimzi::is_configured(options) => {
+            Validator::strimzi(options).map_err(|error| error.context(STRIMZI_IMPLIED))?
+        }
         _ => {
             tracing::warn!(
                 listener = settings.listener,
@@ -48,8 +54,13 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
                 rules: Rules::Kafka(ClaimRules::unsecured(&jaas)?),
                 keys: None,
                 awaits_reload: false,
+                handler_warning: None,
             }
         }
+    };
+    validator.handler_warning = match validator.rules {
+        Rules::Strimzi(_) => handler.is_none().then_some(STRIMZI_IMPLIED),
+        Rules::Kafka(_) => strimzi::is_configured(options).then_some(STRIMZI_IGNORED),
     };
     Ok(Box::new(Exchange { validator: Arc::new(validator), missed_at: None }))
 }
@@ -60,6 +71,8 @@ struct Validator {
     keys: Option<Refreshed<KeySet>>,
     /// Whether a requested reload starts soon enough for a login to wait for it.
     awaits_reload: bool,
+    /// Set if the listener has Strimzi's options, but does not name its handler.
+    handler_warning: Option<&'static str>,
 }
 
 enum Rules {
@@ -79,7 +92,7 @@ impl Validator {
         let load = move || Ok((KeySet::parse(&endpoint.read(&Request::default())?)?, interval));
         let load = logging_rejected_keys(JWKS_URL, load);
         let keys = Refreshed::start(JWKS_URL, Backoff::for_keys(settings)?, load)?;
-        Ok(Self { rules, keys: Some(keys), awaits_reload: true })
+        Ok(Self { rules, keys: Some(keys), awaits_reload: true, handler_warning: None })
     }
 
     fn strimzi(options: Options<'_>) -> Result<Self, LoginError> {
@@ -100,7 +113,8 @@ impl Validator {
             }
         };
         let keys = Refreshed::starting_from(first, JWKS_URI, backoff, pause, load)?;
-        Ok(Self { rules, keys: Some(keys), awaits_reload: pause <= RELOAD_INTERVAL_MIN })
+        let awaits_reload = pause <= RELOAD_INTERVAL_MIN;
+        Ok(Self { rules, keys: Some(keys), awaits_reload, handler_warning: None })
     }
 }
 
@@ -140,13 +154,15 @@ impl ServerMechanism for Exchange {
             Rules::Kafka(_) => JWKS_URL,
             Rules::Strimzi(_) => JWKS_URI,
         };
-        keys.latest().0.rejected.iter().map(|it| format!("{setting}: {it}")).collect()
+        let (set, _) = keys.latest();
+        let rejected = set.rejected.iter().map(|it| format!("{setting}: {it}"));
+        rejected.chain(self.validator.handler_warning.map(str::to_owned)).collect()
     }
 }
 
 impl ServerExchange for Exchange {
     fn step(&mut self, env: &mut Environment<'_>, message: &[u8]) -> Result<ServerStep, Failure> {
-        let Validator { rules, keys, awaits_reload } = &*self.validator;
+        let Validator { rules, keys, awaits_reload, .. } = &*self.validator;
         if keys.as_ref().is_some_and(|keys| Some(keys.latest().1) == self.missed_at) {
             return Ok(ServerStep::Pending);
         }

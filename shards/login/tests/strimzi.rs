@@ -113,6 +113,10 @@ fn provider(bodies: &[&str]) -> (String, Receiver<String>) {
     (url, requests)
 }
 
+fn warnings(node: &NodeSasl) -> String {
+    node.listener("S").unwrap().mechanisms[0].server.warnings().concat()
+}
+
 fn basic(pair: &str) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(pair))
 }
@@ -152,6 +156,8 @@ fn an_option_that_cannot_be_honoured_is_named() {
         "introspection.endpoint.uri=s3cret",
         "access.token.is.jwt=false",
         "enable.metrics=true",
+        "custom.claim.check=\"@.a == ['x']\"",
+        "custom.claim.check=\"['x'] != @.a\"",
         "check.audiences=s3cret",
         "check.audience=s3cret",
         "check.audience=true",
@@ -202,7 +208,22 @@ fn a_listener_that_lacks_only_the_handler_accepts_no_unsigned_token() {
     let node = build(&OAUTH.replace(';', options), "").unwrap();
     let client = oauth_client("unsecuredLoginStringClaim_sub=ann", "");
     assert_eq!(log_in(&node, client.start("")), "not a signed JWT");
-    build(&OAUTH.replace(';', " oauth.introspection.endpoint.uri=a;"), "").unwrap_err();
+    assert!(warnings(&node).contains("select Strimzi's validator"));
+    let error = build(OAUTH, "-Doauth.introspection.endpoint.uri=a").unwrap_err();
+    assert!(error.message.contains("handler.class is not set"), "{error}");
+}
+
+#[test]
+fn kafkas_validators_ignore_strimzis_options() {
+    let java = "-Doauth.introspection.endpoint.uri=a";
+    let signed = format!("{OAUTH}\nsasl.oauthbearer.jwks.endpoint.url=file:testdata/keys.json");
+    assert!(warnings(&build(&signed, java).unwrap()).contains("do not affect validation"));
+    assert!(!warnings(&build(&signed, "").unwrap()).contains("Strimzi"));
+    let unsigned = format!("{OAUTH}\nsasl.server.callback.handler.class=~{}", oauth::UNSECURED);
+    let node = build(&unsigned, java).unwrap();
+    let token =
+        [r#"{"alg":"none"}"#, r#"{"sub":"ann","exp":9000}"#, ""].map(|it| BASE64.encode(it));
+    assert_eq!(log_in(&node, bearer::present(&token.join("."), &[])), "ann");
 }
 
 #[test]

@@ -57,7 +57,13 @@ impl<'a> Parser<'a> {
             (left, _) => {
                 let operator = filter::operator(&name.to_lowercase())?;
                 self.advance(rest);
-                Some(Filter::Compare(left, operator, self.operand()?))
+                let right = self.operand()?;
+                // The equality of lists is not reproduced, so the intended tokens would fail.
+                let is_list = |it: &Operand| matches!(it, Operand::Literal(Value::Array(_)));
+                if matches!(name, "==" | "!=") && (is_list(&left) || is_list(&right)) {
+                    return None;
+                }
+                Some(Filter::Compare(left, operator, right))
             }
         }
     }

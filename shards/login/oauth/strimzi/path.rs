@@ -34,10 +34,11 @@ impl Path {
         self.0.iter().any(|step| matches!(step, Step::Index(_)))
     }
 
+    /// As in Strimzi, an element beyond the end of an array is `null` rather than missing.
     pub(super) fn find<'a>(&self, claims: &'a Value) -> Option<&'a Value> {
         self.0.iter().try_fold(claims, |value, step| match step {
             Step::Member(name) => value.get(name),
-            Step::Index(index) => value.get(index),
+            Step::Index(index) => Some(value.as_array()?.get(*index).unwrap_or(&Value::Null)),
         })
     }
 }

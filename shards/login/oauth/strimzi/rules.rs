@@ -86,9 +86,6 @@ impl TokenRules {
         require(passes == Some(true), "the custom claim check failed")?;
         let groups = self.groups.as_ref().and_then(|path| path.find(claims));
         require(groups.is_none_or(|it| it.is_string() || it.is_array()), "malformed groups")?;
-        let scopes = claims["scope"].as_str().unwrap_or_default().trim_end_matches(' ');
-        let mut seen = BTreeSet::new();
-        require(scopes.split(' ').all(|it| seen.insert(it)), "the token repeats a scope")?;
         Ok(Identity { expires_ms, ..Identity::user(&user) })
     }
 }
