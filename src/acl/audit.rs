@@ -32,7 +32,7 @@ pub fn log_changes(caller: &Caller, api: ApiKey, changes: &mut dyn Iterator<Item
     }
 }
 
-fn next_line(changes: &mut dyn Iterator<Item = String>) -> Option<Vec<String>> {
+pub(crate) fn next_line(changes: &mut dyn Iterator<Item = String>) -> Option<Vec<String>> {
     let (mut line, mut bytes) = (Vec::new(), 0);
     while bytes < LINE_BYTES
         && let Some(mut change) = changes.next()

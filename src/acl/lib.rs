@@ -13,6 +13,7 @@ mod caller;
 mod host;
 mod index;
 mod permission;
+mod possible_changes;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +25,4 @@ pub use host::is_subnet;
 pub use permission::{
     CLUSTER_NAME, Operation, Permission, Resource, WILDCARD, code, describe_codes,
 };
+pub use possible_changes::PossibleChanges;

@@ -2,6 +2,8 @@
 //!
 //! A change is logged once it is authorized, because it can take effect without a response.
 
+use std::hash::Hash;
+
 use broker_shard::handlers::exchange::Exchange;
 
 /// Logs changes with the request's principal and address.
@@ -21,9 +23,28 @@ pub(crate) fn log_offsets<'a>(
     log(exchange, topics.iter().map(|it| format!("{verb} offsets of group {group:.255} in {it}")));
 }
 
-/// Whether the client id is the default of Kafka's admin client or of the commands. Nothing else
-/// tells their commits, markers and fencing from the constant ones of applications and nodes.
-pub(crate) fn is_from_tool(exchange: &Exchange<'_>) -> bool {
+/// Whether to [log](log_possible) a request that applications or Kafka's brokers also send, because
+/// the connection has not yet repeated it for this subject.
+pub(crate) fn is_notable(exchange: &mut Exchange<'_>, subject: impl Hash) -> bool {
+    let request = exchange.request();
+    let subject = (request.client.address, request.socket, subject);
+    is_from_tool(exchange) || exchange.caches.possible_changes.admit(exchange.cx.now.mono, subject)
+}
+
+/// Logs the [notable](is_notable) changes of a request that need not be an administrator's.
+pub(crate) fn log_possible(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
+    if is_from_tool(exchange) {
+        return log(exchange, changes);
+    }
+    let (request, now) = (exchange.request(), exchange.cx.now.mono);
+    let (id, changes) =
+        (request.client.id.as_deref().unwrap_or_default(), &mut changes.into_iter());
+    exchange.caches.possible_changes.log(now, &exchange.caller(), id, request.api.key, changes);
+}
+
+/// Whether the client id is the default of Kafka's admin client or of the commands. It only lifts
+/// the limits, so no client can hide behind its id.
+fn is_from_tool(exchange: &Exchange<'_>) -> bool {
     let id = exchange.request().client.id.as_deref();
     id.is_some_and(|id| id.starts_with("adminclient") || id == "corelane")
 }

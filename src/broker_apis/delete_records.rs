@@ -28,8 +28,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     exchange.set_timeout(request.timeout_ms, true);
     let topics = request.topics.into_iter().map(|topic| (check(exchange, &topic.name), topic));
     let topics = Vec::from_iter(topics);
-    let allowed = topics.iter().filter(|(verdict, _)| verdict.is_ok());
-    audit::log(exchange, allowed.flat_map(|(_, topic)| changes(exchange, topic)));
+    // Kafka Streams trims its repartition topics twice a minute.
+    let allowed = topics.iter().filter(|(verdict, _)| verdict.is_ok()).map(|(_, topic)| topic);
+    let (mut routine, others): (Vec<_>, Vec<_>) =
+        allowed.partition(|it| it.name.ends_with("-repartition"));
+    routine.retain(|it| audit::is_notable(exchange, &*it.name));
+    audit::log_possible(exchange, routine.into_iter().flat_map(|it| changes(exchange, it)));
+    audit::log(exchange, others.into_iter().flat_map(|it| changes(exchange, it)));
     fan_out_topics(
         exchange,
         topics.into_iter().map(|(verdict, topic)| ((topic.name, verdict), topic.partitions)),

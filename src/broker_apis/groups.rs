@@ -93,10 +93,8 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let denied = take_denied_commits(exchange, &mut request);
-    if request.generation_id_or_member_epoch < 0 && audit::is_from_tool(exchange) {
-        let topics = request.topics.iter();
-        let topics = topics.map(|it| exchange.cx.topic_name(it.topic_id).unwrap_or(&it.name));
-        audit::log_offsets(exchange, "reset", &group, topics);
+    if request.generation_id_or_member_epoch < 0 {
+        audit_commit(exchange, &request);
     }
     let commit = OffsetCommit::new(request, &mut exchange.cx.mail.spares.groups.commits);
     send_to_group(exchange, &group, commit.with_denied(denied), |exchange, response| {
@@ -104,6 +102,23 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         exchange.cx.mail.spares.groups.commits.recycle(response);
     });
     Ok(())
+}
+
+/// A commit from outside the group is a reset, unless a consumer assigns its own partitions.
+fn audit_commit(exchange: &mut Exchange<'_>, request: &OffsetCommitRequest) {
+    let (group, mut notable) = (&*request.group_id, Vec::new());
+    for topic in &request.topics {
+        if audit::is_notable(exchange, (group, topic.topic_id, &*topic.name)) {
+            let by_name = exchange.cx.image.and_then(|it| it.topic_id(&topic.name));
+            notable.push(by_name.unwrap_or(topic.topic_id));
+        }
+    }
+    if !notable.is_empty() {
+        let ids = base::SortedSet::from_iter(notable);
+        let names = ids.iter().filter_map(|id| exchange.cx.topic_name(*id));
+        let changes = names.map(|it| format!("reset offsets of group {group:.255} in {it}"));
+        audit::log_possible(exchange, changes);
+    }
 }
 
 fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {

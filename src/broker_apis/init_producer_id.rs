@@ -42,19 +42,32 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             respond(exchange, Err(ErrorCode::UNSUPPORTED_VERSION));
         }
         Some(id) => {
-            if audit::is_from_tool(exchange) {
-                audit::log(exchange, [format!("fence the producer of {id}")]);
-            }
             let init = InitProducerId {
                 transactional_id: id.clone(),
                 timeout_ms: request.transaction_timeout_ms,
                 producer: Producer::new(request.producer_id, request.producer_epoch),
                 unused_producer_id: None,
             };
-            request_producer(exchange, id, Request::InitProducerId(init), respond);
+            let is_new = request.producer_id < 0;
+            request_producer(
+                exchange,
+                id.clone(),
+                Request::InitProducerId(init),
+                move |exchange, result| {
+                    if is_new && has_fenced(result) && audit::is_notable(exchange, &*id) {
+                        audit::log_possible(exchange, [format!("fence the producer of {id}")]);
+                    }
+                    respond(exchange, result);
+                },
+            );
         }
     }
     Ok(())
+}
+
+/// Whether the id had a producer before. Some applications use a new id for each transaction.
+fn has_fenced(result: Result<Producer, ErrorCode>) -> bool {
+    result.map_or_else(|code| code == ErrorCode::CONCURRENT_TRANSACTIONS, |it| it.epoch.0 > 0)
 }
 
 fn authorize(access: Access<'_>, transactional_id: Option<&str>) -> Result<(), ErrorCode> {

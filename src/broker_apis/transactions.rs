@@ -52,7 +52,7 @@ pub(crate) fn request_producer(
     exchange: &mut Exchange<'_>,
     id: Str,
     request: Request,
-    respond: fn(&mut Exchange<'_>, Result<Producer, ErrorCode>),
+    respond: impl FnOnce(&mut Exchange<'_>, Result<Producer, ErrorCode>) + 'static,
 ) {
     let route = route(exchange, &id, ProducerRequest(request));
     send_one(exchange, route, move |exchange, reply| match reply {

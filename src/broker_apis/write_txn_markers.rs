@@ -4,7 +4,7 @@ use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
-use network::{RequestError, descriptor};
+use network::{RequestError, Sender, descriptor};
 use protocol::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -28,14 +28,7 @@ type Topic<T> = ((WriteMarker, Str), Vec<T>);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: WriteTxnMarkersRequest = frame.body()?;
-    if audit::is_from_tool(exchange) {
-        let changes = topics(request.clone()).map(|((marker, topic), indexes)| {
-            let (verb, id) =
-                (if marker.is_commit { "commit" } else { "abort" }, marker.producer_id.0);
-            format!("{verb} the transaction of producer {id} in {topic} {indexes:?}")
-        });
-        audit::log(exchange, changes);
-    }
+    audit_markers(exchange, &request);
     fan_out_topics(
         exchange,
         topics(request),
@@ -51,6 +44,29 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         },
     );
     Ok(())
+}
+
+/// Only coordinators and administrators write markers. Kafka's brokers cannot prove who they are,
+/// so a connection that merely claims to be a coordinator's is logged a few times.
+fn audit_markers(exchange: &mut Exchange<'_>, request: &WriteTxnMarkersRequest) {
+    let id = exchange.request().client.id.as_deref().unwrap_or_default();
+    let is_claimed = match exchange.sender() {
+        Sender::Broker => return,
+        Sender::Unverified => true,
+        Sender::Client => id.starts_with("broker-"),
+    };
+    if is_claimed && !audit::is_notable(exchange, ()) {
+        return;
+    }
+    let changes = topics(request.clone()).map(|((marker, topic), indexes)| {
+        let (verb, id) = (if marker.is_commit { "commit" } else { "abort" }, marker.producer_id.0);
+        format!("{verb} the transaction of producer {id} in {topic} {indexes:?}")
+    });
+    if is_claimed {
+        audit::log_possible(exchange, changes);
+    } else {
+        audit::log(exchange, changes);
+    }
 }
 
 fn topics(request: WriteTxnMarkersRequest) -> impl Iterator<Item = Topic<i32>> {

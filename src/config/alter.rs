@@ -152,8 +152,12 @@ pub fn replace_broker(
     new: &Pairs,
 ) -> Result<Altered, AlterError> {
     check_broker(layers, scope, new).map_err(AlterError::invalid_request)?;
-    policy::check_changed(old, new).map_err(AlterError::invalid_request)?;
-    let removed = old.keys().filter(|name| !new.contains_key(*name));
+    // A client that sets one cluster-wide config must not lift every protection by accident.
+    let mut kept = old.clone();
+    kept.retain(|name, _| matches!(scope, Scope::AllBrokers) && policy::is_key(name));
+    kept.extend(new.clone());
+    policy::check_changed(old, &kept).map_err(AlterError::invalid_request)?;
+    let removed = old.keys().filter(|name| !kept.contains_key(*name));
     let set = new.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
     Ok(set.chain(removed.map(|name| (name.clone(), None))).collect())
 }

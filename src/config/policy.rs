@@ -35,7 +35,7 @@ pub enum Action {
     Create,
     /// DeleteTopics.
     Delete,
-    /// DeleteRecords.
+    /// DeleteRecords, and config changes that would delete records.
     Trim,
 }
 
@@ -59,6 +59,8 @@ struct Policy {
     except: Vec<String>,
     denied: Vec<Action>,
     constraints: Vec<Constraint>,
+    /// The configs through which a client could otherwise trim a protected topic.
+    trim_guards: Vec<Constraint>,
     /// Why it is malformed. Kafka and earlier releases store any text.
     error: Option<String>,
 }
@@ -90,7 +92,8 @@ impl Policies {
     /// Parses the policies among the cluster-wide configs.
     pub fn read<T: AsRef<str>>(configs: impl IntoIterator<Item = (T, T)>) -> Self {
         let parse = |(key, text): (T, T)| {
-            Some(Policy::parse(key.as_ref().strip_prefix(KEY_PREFIX)?, text.as_ref()))
+            let name = key.as_ref().strip_prefix(KEY_PREFIX)?;
+            Some(Policy::parse(name, text.as_ref()).with_trim_guards())
         };
         Self(configs.into_iter().filter_map(parse).collect())
     }
@@ -131,11 +134,20 @@ impl Policies {
         new: TopicState<'_>,
     ) -> impl Iterator<Item = Violation> {
         self.covering(topic).flat_map(move |policy| {
-            policy.constraints.iter().filter_map(move |it| {
+            let bounds = policy.constraints.iter().filter_map(move |it| {
                 let value = it.offending_value(old, new)?;
                 Some(policy.violation(format!("requires {it}"), topic, Some(value)))
-            })
+            });
+            bounds.chain(policy.trim_guards.iter().filter_map(move |it| {
+                let value = it.trimming_value(old, new)?;
+                Some(policy.violation(format!("denies trimming through {it}"), topic, Some(value)))
+            }))
         })
+    }
+
+    /// The names of the policies that cover a topic.
+    pub fn names_for(&self, topic: &str) -> Vec<&str> {
+        self.covering(topic).map(|it| it.name.as_str()).collect()
     }
 
     fn covering(&self, topic: &str) -> impl Iterator<Item = &Policy> {
@@ -172,6 +184,15 @@ impl Policy {
         }
         policy.error = policy.error.take().or_else(|| policy.check(name).err());
         policy
+    }
+
+    fn with_trim_guards(mut self) -> Self {
+        if self.error.is_some() || self.denied.contains(&Action::Trim) {
+            let is_needed =
+                |guard: &Constraint| !self.constraints.iter().any(|it| it.replaces(guard));
+            self.trim_guards = Constraint::against_trimming().filter(is_needed).collect();
+        }
+        self
     }
 
     fn add(&mut self, clause: &str) -> Result<(), String> {

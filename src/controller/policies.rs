@@ -12,6 +12,7 @@ use protocol::ErrorCode;
 use crate::{ApiError, Params};
 
 /// Checks the changes that do not depend on configs.
+#[derive(Default)]
 pub(crate) struct PolicyGuard(Policies);
 
 /// Checks the new topics or the config changes of one request.
@@ -27,6 +28,10 @@ pub(crate) struct ConfigGuard<'a> {
 impl PolicyGuard {
     pub(crate) fn of(image: &Image) -> Self {
         Self(policies_of(image))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn check_deletion(&self, topic: &Topic) -> Result<(), ApiError> {
@@ -53,7 +58,7 @@ impl PolicyGuard {
     ) -> Result<(), ApiError> {
         let state = |count| TopicState { replicas: Some(count), ..TopicState::default() };
         let from = |old| refuse(self.0.violations(&topic.name, state(old), state(replicas)));
-        let original = partition.replicas.len() - partition.adding_replicas.len();
+        let original = partition.replicas.len().saturating_sub(partition.adding_replicas.len());
         from(target_replicas(partition)).or_else(|_| from(original))
     }
 }
@@ -119,9 +124,10 @@ impl<'a> ConfigGuard<'a> {
     fn check_inherited(&self, old: &Image) -> Result<(), ApiError> {
         let brokers = old.brokers().keys().take_while(|_| !self.policies.is_empty());
         let changes = brokers.map(|id| [old, &self.image].map(|it| dynamic_defaults(it, *id)));
+        let mut topics = None;
         for change in SortedSet::from_iter(changes.filter(|[old, new]| old != new)) {
             let [before, after] = change.map(|it| topic_defaults(self.params, it));
-            for name in old.topic_ids().keys() {
+            for name in &*topics.get_or_insert_with(|| distinct_topics(&self.policies, old)) {
                 compare(&self.policies, name, [(old, &before), (old, &after)])?;
             }
         }
@@ -139,6 +145,20 @@ impl<'a> ConfigGuard<'a> {
 
 fn policies_of(image: &Image) -> Policies {
     Policies::read(image.configs_of(ResourceType::Broker, "").into_iter().flat_map(|it| it.iter()))
+}
+
+/// One covered topic for each combination of policies and own configs, which decides the verdict.
+/// Most topics share theirs, so a scan's cost does not grow with the number of bounds.
+fn distinct_topics<'a>(policies: &Policies, image: &'a Image) -> Vec<&'a str> {
+    let (mut seen, mut topics) = (SortedSet::new(), Vec::<&str>::new());
+    for name in image.topic_ids().keys() {
+        let covering = policies.names_for(name);
+        let own = || image.configs_of(ResourceType::Topic, name);
+        if !covering.is_empty() && seen.insert((covering, own())) {
+            topics.push(name);
+        }
+    }
+    topics
 }
 
 /// Compares a topic's effective configs before and after a change.
@@ -178,7 +198,7 @@ fn topic_defaults(params: &Params, [cluster, broker]: [Pairs; 2]) -> TopicValues
 }
 
 fn target_replicas(partition: &Partition) -> usize {
-    partition.replicas.len() - partition.removing_replicas.len()
+    partition.replicas.len().saturating_sub(partition.removing_replicas.len())
 }
 
 fn refuse(mut violations: impl Iterator<Item = Violation>) -> Result<(), ApiError> {

@@ -3,8 +3,8 @@
 //! A partition keeps its old replicas until the new ones are in sync. The change that satisfies
 //! this, usually an ISR expansion, also removes the old replicas.
 
-use base::{NodeId, PartitionIndex, SortedSet};
-use metadata::{Image, Partition, Topic, VersionedRecord, ids_of, nodes_of};
+use base::{NodeId, PartitionIndex, SortedSet, TopicId};
+use metadata::{Image, Partition, Record, Topic, VersionedRecord, ids_of, nodes_of};
 use protocol::alter_partition_reassignments_request::ReassignablePartition;
 use protocol::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -37,7 +37,9 @@ pub fn alter_partition_reassignments(
 ) -> bool {
     let (may_resize, mut budget) = (request.allow_replication_factor_change, partitions_max);
     (response.allow_replication_factor_change, response.error_message) = (may_resize, None);
-    let policies = may_resize.then(|| PolicyGuard::of(image));
+    let policies = PolicyGuard::of(image);
+    // Two changes of one partition would merge into an assignment that no policy has seen.
+    let mut changed = (!policies.is_empty()).then(|| SortedSet::from_iter(partitions_of(records)));
     let first = response.responses.len().saturating_sub(1);
     for (index, topic) in request.topics.iter().enumerate().skip(first) {
         let name = &topic.name;
@@ -49,12 +51,23 @@ pub fn alter_partition_reassignments(
         let rest = &topic.partitions[results.len()..];
         let found = image.topic_by_name(name).map(|it| (it, ElectionRules::of(params, image, it)));
         results.extend(rest.iter().take(budget).map(|requested| {
+            let is_changed = |id| {
+                changed.as_ref().is_some_and(|it| it.contains(&(id, requested.partition_index)))
+            };
+            let start = records.len();
             let result = match found {
+                Some((topic, _)) if is_changed(topic.id) => {
+                    let message = "The request lists this partition twice.";
+                    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+                }
                 Some((topic, rules)) => {
-                    alter(params, rules, image, topic, requested, policies.as_ref(), records)
+                    alter(params, rules, image, topic, requested, (may_resize, &policies), records)
                 }
                 None => Err(unknown(format!("There is no topic '{name}'."))),
             };
+            if let Some(changed) = &mut changed {
+                changed.extend(partitions_of(&records[start..]));
+            }
             let (error_code, error_message) = code_and_message(result);
             ReassignablePartitionResponse {
                 partition_index: requested.partition_index,
@@ -121,14 +134,21 @@ fn unknown(message: String) -> ApiError {
     ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
 }
 
-/// The number of replicas can change only with `resizing`, and within its policies.
+fn partitions_of(records: &[VersionedRecord]) -> impl Iterator<Item = (TopicId, i32)> {
+    records.iter().filter_map(|it| match &it.record {
+        Record::PartitionChange(change) => Some((change.topic_id, change.partition_id)),
+        _ => None,
+    })
+}
+
+/// The number of replicas can change only with `may_resize`, and within the policies.
 pub(crate) fn alter(
     params: &Params,
     rules: ElectionRules,
     image: &Image,
     topic: &Topic,
     requested: &ReassignablePartition,
-    resizing: Option<&PolicyGuard>,
+    (may_resize, policies): (bool, &PolicyGuard),
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
     let (name, index) = (&topic.name, PartitionIndex(requested.partition_index));
@@ -149,19 +169,27 @@ pub(crate) fn alter(
     check_manual(image, &replicas, None)?;
     // During a reassignment, the replication factor is that of its target.
     let current = partition.replicas.len() - partition.removing_replicas.len();
-    if replicas.len() != current {
-        let count = replicas.len();
-        let policies = resizing.ok_or_else(|| {
-            let message =
-                format!("The request forbids going from {current} to {count} replica(s).");
-            ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
-        })?;
-        policies.check_reassignment(topic, partition, count)?;
+    if !may_resize && replicas.len() != current {
+        let message =
+            format!("The request forbids going from {current} to {} replica(s).", replicas.len());
+        return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
+    policies.check_reassignment(topic, partition, replicas.len())?;
     stops.check_reassignment(params, (topic, index), partition, &replicas)?;
     let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     change.election = Election::Online;
     change.assignment.reassign_to(&replicas);
+    // A new target makes the replicas added so far original ones, which a cancellation would keep.
+    // It passes regardless if it is the only way out of the running reassignment.
+    let kept = change.assignment.replicas.len().saturating_sub(change.assignment.adding.len());
+    if partition.is_reassigning()
+        && let Err(error) = policies.check_reassignment(topic, partition, kept)
+        && cancel(rules, image, topic, index, partition).is_ok()
+    {
+        let reason = error.message.as_deref().unwrap_or_default();
+        let message = format!("{reason} Cancel the running reassignment first.");
+        return Err(ApiError::new(error.code, message));
+    }
     records.extend(change.versioned());
     Ok(())
 }

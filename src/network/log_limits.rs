@@ -13,6 +13,8 @@ const PEER_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub struct LogLimits {
     /// Denied requests.
     pub denials: AuditLog,
+    /// Requests that may be administrative changes.
+    pub possible_changes: AuditLog,
     pub(crate) failed_logins: AuditLog,
     /// By listener.
     pub(crate) clients: Arc<Locked<LogRateLimiter>>,
@@ -24,6 +26,7 @@ impl Default for LogLimits {
     fn default() -> Self {
         Self {
             denials: AuditLog::default(),
+            possible_changes: AuditLog::default(),
             failed_logins: AuditLog::default(),
             clients: Arc::default(),
             peers: Arc::new(Locked::new(LogRateLimiter::new(1, PEER_WARNING_INTERVAL))),

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
-use acl::{Access, AuditLog, Caller, Operation, Resource};
+use acl::{Access, AuditLog, Caller, Operation, PossibleChanges, Resource};
 use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId};
 use broker_codecs::Encoder;
 use broker_replicas::context::Context;
@@ -54,6 +54,7 @@ pub struct NodeState<'a> {
 #[derive(Debug)]
 pub struct Caches {
     pub(super) audit: AuditLog,
+    pub possible_changes: PossibleChanges,
     pub(super) encoder: Encoder,
     /// Where the generated code encodes a small response.
     pub(super) response_buffer: Vec<u8>,

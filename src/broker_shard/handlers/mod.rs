@@ -86,6 +86,9 @@ impl Handlers {
         let implicit = setup.budgets.implicit_session_partitions.clone();
         let caches = Caches {
             audit: setup.budgets.log_limits.denials.clone(),
+            possible_changes: acl::PossibleChanges::new(
+                setup.budgets.log_limits.possible_changes.clone(),
+            ),
             encoder: Default::default(),
             response_buffer: Vec::new(),
             spare_fetches: Default::default(),

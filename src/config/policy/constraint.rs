@@ -73,6 +73,40 @@ impl Constraint {
         })
     }
 
+    /// The values that delete no record. A topic that must not be trimmed can only approach them.
+    pub(super) fn against_trimming() -> impl Iterator<Item = Self> {
+        let unlimited = Allowed::Range(f64::INFINITY, f64::INFINITY);
+        let only = |word: &str| Allowed::OneOf(vec![word.to_owned()]);
+        let safest = [
+            ("cleanup.policy", only("")),
+            ("retention.ms", unlimited.clone()),
+            ("retention.bytes", unlimited),
+            ("remote.storage.enable", only("true")),
+        ];
+        safest.into_iter().map(|(name, allowed)| {
+            let property = Property::named(name).expect("it is a topic config");
+            Self { text: name.to_owned(), property, allowed }
+        })
+    }
+
+    /// Whether this clause says how far the config of a guard against trimming may go instead.
+    pub(super) fn replaces(&self, guard: &Self) -> bool {
+        let has_no_minimum = matches!(self.allowed, Allowed::Range(min, _) if min < 0.0);
+        self.property == guard.property && !has_no_minimum
+    }
+
+    /// Like [`Self::offending_value`] for a guard against trimming. A new topic has no records to
+    /// lose, and retention deletes none from a topic that is only compacted.
+    pub(super) fn trimming_value(
+        &self,
+        old: TopicState<'_>,
+        new: TopicState<'_>,
+    ) -> Option<String> {
+        let lookup = old.configs.and(new.configs)?;
+        let has_retention = || lookup("cleanup.policy").is_none_or(|it| it.contains("delete"));
+        self.offending_value(old, new).filter(|_| !self.property.is_numeric() || has_retention())
+    }
+
     pub(super) fn contradicts(&self, other: &Self) -> bool {
         self.property == other.property
             && match (&self.allowed, &other.allowed) {

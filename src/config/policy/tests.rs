@@ -86,6 +86,16 @@ fn a_config_passes_if_it_is_allowed_or_no_worse() {
         ("cleanup.policy=compact", "", "cleanup.policy=compact,delete", Some("compact,delete")),
         ("cleanup.policy=compact", "cleanup.policy=delete", "cleanup.policy=compact,delete", None),
         ("cleanup.policy=compact", "", "cleanup.policy=", Some("none")),
+        ("deny=trim", "retention.ms=9", "retention.ms=8", Some("8")),
+        ("deny=trim", "retention.ms=9", "retention.ms=10", None),
+        ("deny=trim", "retention.ms=9", "retention.ms=8 cleanup.policy=", None),
+        ("deny=trim", "retention.bytes=-1", "retention.bytes=8", Some("8")),
+        ("deny=trim", "cleanup.policy=compact", "cleanup.policy=delete", Some("delete")),
+        ("deny=trim", "cleanup.policy=compact,delete", "cleanup.policy=compact", None),
+        ("deny=trim", "remote.storage.enable=true", "remote.storage.enable=false", Some("false")),
+        ("deny=trim; retention.ms>=5", "retention.ms=9", "retention.ms=5", None),
+        ("deny=trim; retention.ms<=9", "retention.ms=9", "retention.ms=5", Some("5")),
+        ("deny=delete", "retention.ms=9", "retention.ms=8", None),
     ] {
         let policies = Policies::read(&stored(&format!("topics=t; {clause}")));
         assert_eq!(policies.errors().next(), None);

@@ -132,7 +132,9 @@ pub(super) fn write(
     let partition_index = name.partition.0;
     let requested = ReassignablePartition { partition_index, replicas, ..Default::default() };
     let rules = ElectionRules::of(params, image, topic);
-    reassignments::alter(params, rules, image, topic, &requested, None, records)
+    // The balancer neither resizes a partition nor changes a target, so no policy can object.
+    let resizing = (false, &crate::policies::PolicyGuard::default());
+    reassignments::alter(params, rules, image, topic, &requested, resizing, records)
 }
 
 fn resource_of(resource: &ConfigResource) -> Resource {

@@ -77,13 +77,27 @@ impl Cluster {
     }
 
     fn reassign(&mut self, replicas: Option<&[i32]>) -> ErrorCode {
-        let replicas = replicas.map(Vec::from);
-        let partitions = vec![ReassignablePartition { replicas, ..Default::default() }];
+        self.reassign_all(&[replicas], 9)[0]
+    }
+
+    fn reassign_all(&mut self, targets: &[Option<&[i32]>], slice: usize) -> Vec<ErrorCode> {
+        let partitions =
+            Vec::from_iter(targets.iter().map(|it| ReassignablePartition {
+                replicas: it.map(Vec::from),
+                ..Default::default()
+            }));
         let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         let mut proposal = Proposal::no_records(Default::default());
-        crate::alter_partition_reassignments(&params(), &self.0, &request, &mut proposal, 9);
-        self.apply(proposal).responses[0].partitions[0].error_code
+        let params = params();
+        while !crate::alter_partition_reassignments(
+            &params,
+            &self.0,
+            &request,
+            &mut proposal,
+            slice,
+        ) {}
+        self.apply(proposal).responses[0].partitions.iter().map(|it| it.error_code).collect()
     }
 }
 
@@ -180,4 +194,50 @@ fn inherited_configs_are_bounded_too() {
     let emptied = crate::alter_configs(&params(), &it.0, Route::Direct, &request);
     assert_eq!((emptied.response.responses[0].error_code, emptied.records), (REFUSED, Vec::new()));
     assert_eq!(it.alter(&[(Broker, "", POLICY, None), own(None)]), [OK; 2]);
+}
+
+#[test]
+fn reassignments_do_not_combine_to_break_a_bound() {
+    let mut it = Cluster::new(&[1, 2], "topics=t; replicas=2");
+    assert_eq!([it.reassign(Some(&[1, 3])), it.reassign(Some(&[1, 4]))], [OK, REFUSED]);
+    assert_eq!([it.reassign(None), it.reassign(Some(&[1, 4]))], [OK; 2]);
+    for slice in [1, 9] {
+        let mut it = Cluster::new(&[1, 2], "topics=t; replicas>=2");
+        // Together they would leave only broker 3.
+        let codes = it.reassign_all(&[Some(&[3, 4]), Some(&[1, 2, 3])], slice);
+        assert_eq!(codes, [OK, ErrorCode::INVALID_REQUEST]);
+        assert_eq!(it.reassign(Some(&[3, 5])), OK);
+    }
+}
+
+#[test]
+fn no_config_change_trims_a_protected_topic() {
+    let mut it = Cluster::new(&[1], "topics=*; except=a; deny=trim");
+    assert_eq!(it.create(topic("a", 1, 1), false), OK);
+    assert_eq!(
+        it.create(with_config(topic("b", 1, 1), "cleanup.policy", Some("compact")), false),
+        OK
+    );
+    let resource_type = Broker.code();
+    let resources = vec![alter_configs_request::AlterConfigsResource {
+        resource_type,
+        configs: vec![alter_configs_request::AlterableConfig {
+            name: "min.insync.replicas".into(),
+            value: Some("1".into()),
+            ..Default::default()
+        }],
+        ..Default::default()
+    }];
+    let omits_policy = AlterConfigsRequest { resources, ..Default::default() };
+    let proposal = crate::alter_configs(&params(), &it.0, Route::Direct, &omits_policy);
+    assert_eq!(it.apply(proposal).responses[0].error_code, OK);
+    for (change, expected) in [
+        ((Topic, "t", "retention.ms", Some("1")), REFUSED),
+        ((Topic, "b", "cleanup.policy", None), REFUSED),
+        ((Broker, "", "log.retention.ms", Some("1")), REFUSED),
+        ((Topic, "t", "retention.ms", Some("-1")), OK),
+        ((Broker, "", "log.retention.ms", Some("1")), OK),
+    ] {
+        assert_eq!(it.alter(&[change]), [expected], "{change:?}");
+    }
 }

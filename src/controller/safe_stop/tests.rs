@@ -107,7 +107,7 @@ impl Cluster {
         let topic = image.topic(TOPIC).unwrap();
         let (rules, records) = (ElectionRules::of(params, image, topic), &mut Vec::new());
         let requested = ReassignablePartition { replicas, ..Default::default() };
-        let resizing = Some(&crate::policies::PolicyGuard::of(image));
+        let resizing = (true, &crate::policies::PolicyGuard::of(image));
         crate::reassignments::alter(params, rules, image, topic, &requested, resizing, records)
     }
 

@@ -75,8 +75,9 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     quorum.step(NOW, set_quotas(2_000), &mut effects);
     let before = quorum.driver.raft().end_offset();
     quorum.step(NOW, set_quotas(3), &mut effects);
-    // Two slices of the decision, the response and two slices of records, with four pauses.
-    for _ in 0..9 {
+    // Two slices of the decision, two of the audit log, of which the first also encodes the
+    // response, and two of records, with five pauses.
+    for _ in 0..11 {
         assert_eq!(quorum.driver.raft().end_offset(), before);
         assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
         assert_eq!(
@@ -103,7 +104,7 @@ fn a_large_request_without_records_is_decided_and_encoded_in_later_turns() {
             *count += 1;
         }
     }
-    assert_eq!(turns, [9, 8, 0]);
+    assert_eq!(turns, [11, 8, 0]);
 }
 
 #[test]

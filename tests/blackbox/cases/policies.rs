@@ -3,10 +3,18 @@
 use std::fs;
 use std::process::Command;
 
-use blackbox::responses::errors;
+use blackbox::connection::open_as;
+use blackbox::responses::{await_ok, errors};
 use blackbox::{Broker, Finished, Running, Target, await_that, corelane, target};
 use client::{ConfigResource, requests};
-use protocol::{ErrorCode, MetadataRequest};
+use protocol::streams_group_heartbeat_request::TopicInfo;
+use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use protocol::{
+    ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest,
+    WriteTxnMarkersRequest,
+};
+
+use crate::upgrade::streams_join;
 
 const KEY: &str = "corelane.topic.policy.p";
 
@@ -53,6 +61,13 @@ fn automatic_creation_is_refused_except_for_internal_topics() {
     let connection = &mut broker.connection();
     let request = MetadataRequest { allow_auto_topic_creation: true, ..requests::metadata("new") };
     await_that("a refusal", || errors(connection, 12, &request) == [ErrorCode::POLICY_VIOLATION]);
+    let mut join = streams_join("app", "m", "p", &["old"]);
+    let changelog = TopicInfo { name: "app-log".into(), ..Default::default() };
+    join.topology.as_mut().unwrap().subtopologies[0].state_changelog_topics.push(changelog);
+    await_that("the streams group reports the refusal", || {
+        let statuses = connection.call_at(0, &join).unwrap().status.unwrap_or_default();
+        statuses.iter().any(|it| it.status_detail.contains("app-log (POLICY_VIOLATION"))
+    });
     run(&broker, &format!("cluster config --delete {KEY}")).ok();
     await_that("the topic exists", || errors(connection, 12, &request).is_empty());
 }
@@ -86,10 +101,56 @@ fn administrative_changes_are_logged_without_an_authorizer() {
         ("DeleteTopics", "delete topic t"),
         ("IncrementalAlterConfigs", "set logger audit to ERROR"),
     ] {
-        let who = r#"administrative change principal="User:ANONYMOUS" host=127.0.0.1"#;
+        let who = r#"INFO administrative change principal="User:ANONYMOUS" host=127.0.0.1"#;
         broker.await_log(&format!("{who} api={api} changes=[{change:?}]"));
     }
     let log = broker.log_text();
     assert!(!log.contains("s3cret") && !log.contains("set message.max.bytes"), "{log}");
-    assert_eq!(log.matches("reset offsets").count(), 1, "{log}");
+    let certain = log.lines().filter(|it| it.contains("reset offsets") && !it.contains("possible"));
+    assert_eq!(certain.count(), 1, "{log}");
+}
+
+#[test]
+fn any_client_id_is_logged_but_steady_traffic_is_not() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let broker = Broker::start(&[("transaction.state.log.num.partitions", "1")]);
+    broker.client().create_topic_with_values("t", &["a"]);
+    broker.client().commit_offset("g", "t", 0, 1);
+    let topic = WritableTxnMarkerTopic {
+        name: "t".into(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    };
+    let find = FindCoordinatorRequest { key: "x".into(), key_type: 1, ..Default::default() };
+    let transactional_id = Some("x".into());
+    let init = InitProducerIdRequest {
+        transactional_id,
+        transaction_timeout_ms: 9_000,
+        ..Default::default()
+    };
+    for (id, producer_id) in [("rdkafka", 71), ("broker-2-txn-marker-sender", 72)] {
+        let connection = &mut open_as(broker.port(), id).unwrap();
+        let topics = vec![topic.clone()];
+        let markers = vec![WritableTxnMarker { producer_id, topics, ..Default::default() }];
+        let abort = WriteTxnMarkersRequest { markers, ..Default::default() };
+        connection.call_at(3, &find).unwrap();
+        for offset in 0..5 {
+            await_ok(connection, 8, &requests::offset_commit("g", "t", 0, offset));
+            await_ok(connection, 4, &init);
+            connection.call_at(1, &abort).unwrap();
+        }
+    }
+    run(&broker, "topic delete t --yes").ok();
+    broker.await_log("delete topic t");
+    let log = broker.log_text();
+    for (text, count) in [
+        (r#"["reset offsets of group g in t"] client_id="rdkafka""#, 3),
+        (r#"["fence the producer of x"] client_id="rdkafka""#, 3),
+        ("abort the transaction of producer 71 in t [0]", 5),
+        ("abort the transaction of producer 72 in t [0]", 3),
+    ] {
+        assert_eq!(log.matches(text).count(), count, "{text}: {log}");
+    }
 }

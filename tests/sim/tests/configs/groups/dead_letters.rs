@@ -81,6 +81,19 @@ fn a_missing_dead_letter_topic_is_created_only_if_the_broker_allows_it() {
 }
 
 #[test]
+fn a_dead_letter_waits_while_a_policy_refuses_its_topic() {
+    let (cluster, consumer) = &mut start(&[(AUTO_CREATE, "true")], &[]);
+    let policy = "corelane.topic.policy.p";
+    cluster.alter(Entity::AllBrokers, &[(policy, "topics=dlq.*; partitions>=9")]);
+    cluster.alter(Entity::Group(GROUP), &[(TOPIC_NAME, "dlq.a")]);
+    reject_a_record(cluster, consumer);
+    assert_eq!(cluster.image().topic_id("dlq.a"), None);
+    cluster.alter(Entity::AllBrokers, &[(policy, "topics=dlq.*; partitions<=9")]);
+    cluster.run_ms(10_000);
+    assert_eq!(letters(cluster, "dlq.a").len(), 1);
+}
+
+#[test]
 fn a_compressed_record_is_copied_if_it_fits_into_the_dead_letter_topic() {
     let (cluster, consumer) = &mut start(&[], &["dlq.a"]);
     cluster.alter(Entity::Topic("dlq.a"), &[("max.message.bytes", "20000000")]);
