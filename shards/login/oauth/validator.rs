@@ -54,14 +54,15 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
                 rules: Rules::Kafka(ClaimRules::unsecured(&jaas)?),
                 keys: None,
                 awaits_reload: false,
-                handler_warning: None,
+                warnings: Vec::new(),
             }
         }
     };
-    validator.handler_warning = match validator.rules {
+    let handler_warning = match validator.rules {
         Rules::Strimzi(_) => handler.is_none().then_some(STRIMZI_IMPLIED),
         Rules::Kafka(_) => strimzi::is_configured(options).then_some(STRIMZI_IGNORED),
     };
+    validator.warnings.extend(handler_warning.map(str::to_owned));
     Ok(Box::new(Exchange { validator: Arc::new(validator), missed_at: None }))
 }
 
@@ -71,8 +72,8 @@ struct Validator {
     keys: Option<Refreshed<KeySet>>,
     /// Whether a requested reload starts soon enough for a login to wait for it.
     awaits_reload: bool,
-    /// Set if the listener has Strimzi's options, but does not name its handler.
-    handler_warning: Option<&'static str>,
+    /// About settings that do not belong to the selected handler.
+    warnings: Vec<String>,
 }
 
 enum Rules {
@@ -92,7 +93,7 @@ impl Validator {
         let load = move || Ok((KeySet::parse(&endpoint.read(&Request::default())?)?, interval));
         let load = logging_rejected_keys(JWKS_URL, load);
         let keys = Refreshed::start(JWKS_URL, Backoff::for_keys(settings)?, load)?;
-        Ok(Self { rules, keys: Some(keys), awaits_reload: true, handler_warning: None })
+        Ok(Self { rules, keys: Some(keys), awaits_reload: true, warnings: Vec::new() })
     }
 
     fn strimzi(options: Options<'_>) -> Result<Self, LoginError> {
@@ -114,7 +115,7 @@ impl Validator {
         };
         let keys = Refreshed::starting_from(first, JWKS_URI, backoff, pause, load)?;
         let awaits_reload = pause <= RELOAD_INTERVAL_MIN;
-        Ok(Self { rules, keys: Some(keys), awaits_reload, handler_warning: None })
+        Ok(Self { rules, keys: Some(keys), awaits_reload, warnings: options.ignored() })
     }
 }
 
@@ -156,7 +157,7 @@ impl ServerMechanism for Exchange {
         };
         let (set, _) = keys.latest();
         let rejected = set.rejected.iter().map(|it| format!("{setting}: {it}"));
-        rejected.chain(self.validator.handler_warning.map(str::to_owned)).collect()
+        rejected.chain(self.validator.warnings.iter().cloned()).collect()
     }
 }
 

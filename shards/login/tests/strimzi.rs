@@ -211,6 +211,20 @@ fn a_listener_that_lacks_only_the_handler_accepts_no_unsigned_token() {
     assert!(warnings(&node).contains("select Strimzi's validator"));
     let error = build(OAUTH, "-Doauth.introspection.endpoint.uri=a").unwrap_err();
     assert!(error.message.contains("handler.class is not set"), "{error}");
+    let error = build(&OAUTH.replace(';', &options.replace(".uri", ".url")), "").unwrap_err();
+    assert!(error.message.contains("endpoint.url is not an option"), "{error}");
+}
+
+#[test]
+fn a_restriction_that_strimzi_ignores_causes_a_warning() {
+    let options = " oauth.jwks.endpoint.uri=\"file:testdata/keys.json\" oauth.check.issuer=false \
+                   oath.check.audience=true unsecuredLoginStringClaim_sub=a;";
+    let text = OAUTH.replace(';', options) + "\nsasl.oauthbearer.expected.audience=kafka";
+    let text = warnings(&build(&text, "").unwrap());
+    for key in ["oath.check.audience", "sasl.oauthbearer.expected.audience"] {
+        assert!(text.contains(&format!("validator ignores {key}")), "{text}");
+    }
+    assert!(!text.contains("ignores oauth.") && !text.contains("unsecuredLogin"), "{text}");
 }
 
 #[test]

@@ -30,9 +30,11 @@ pub(crate) struct KeySource {
     pub(crate) fails_fast: bool,
 }
 
-/// Whether the options ask for tokens to be validated.
+/// Whether the options ask for tokens to be validated. One misspelt name must not undo that.
 pub(crate) fn is_configured(options: Options<'_>) -> bool {
+    let prefixes = ["oauth.jwks.", "oauth.introspection.", "oauth.valid.", "oauth.check."];
     [JWKS_URI, INTROSPECTION_URI].iter().any(|key| options.get(key).is_some())
+        || options.jaas.options.keys().any(|key| prefixes.iter().any(|it| key.starts_with(it)))
 }
 
 impl KeySource {

@@ -49,6 +49,16 @@ impl Options<'_> {
         Ok(())
     }
 
+    /// Warnings about what looks like a restriction on tokens, but which Strimzi ignores too.
+    pub(crate) fn ignored(&self) -> Vec<String> {
+        let settings = ["sasl.oauthbearer.expected.audience", "sasl.oauthbearer.expected.issuer"];
+        let settings = settings.into_iter().filter(|key| self.settings.get(key).is_some());
+        let is_read = |key: &str| key.starts_with("oauth.") || key.starts_with("unsecuredLogin");
+        let options = self.jaas.options.keys().map(String::as_str).filter(|key| !is_read(key));
+        let warning = |key: &str| format!("Strimzi's validator ignores {}", key.escape_debug());
+        settings.chain(options).map(warning).collect()
+    }
+
     /// A system property overrides an environment variable, which overrides the JAAS option. An
     /// empty value counts as set.
     pub(super) fn get(&self, key: &str) -> Option<String> {
