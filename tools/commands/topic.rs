@@ -3,6 +3,7 @@
 mod describe;
 mod lifecycle;
 mod orphans;
+mod policies;
 mod remote_metadata;
 mod replication;
 mod restore;

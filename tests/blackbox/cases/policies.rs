@@ -5,7 +5,7 @@ use std::process::Command;
 
 use blackbox::connection::open_as;
 use blackbox::responses::{await_ok, errors};
-use blackbox::{Broker, Finished, Running, Target, await_that, corelane, target};
+use blackbox::{Broker, Cluster, Finished, Running, Target, await_that, corelane, target};
 use client::{ConfigResource, requests};
 use protocol::streams_group_heartbeat_request::TopicInfo;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -45,6 +45,8 @@ fn kafka_tools_get_the_errors_of_a_policy() {
     fs::write(&list, r#"{"partitions":[{"topic":"old","partition":0,"offset":1}]}"#).unwrap();
     let trim = format!("delete-records --offset-json-file {}", list.display());
     broker.tool(&trim).says("PolicyViolationException");
+    run(&broker, "topic delete old --dry-run").fails().says("'p' denies deletion");
+    run(&broker, "topic trim old --all --dry-run").fails().says("'p' denies trimming");
     assert_eq!(broker.client().read_values("old", 0), ["a"]);
     run(&broker, "check --wait 30").ok().says("'p' requires retention.ms<=99: old (604800000)");
 }
@@ -152,5 +154,19 @@ fn any_client_id_is_logged_but_steady_traffic_is_not() {
         ("abort the transaction of producer 72 in t [0]", 3),
     ] {
         assert_eq!(log.matches(text).count(), count, "{text}: {log}");
+    }
+}
+
+#[test]
+fn a_dry_run_predicts_the_refusal_of_fewer_replicas() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut cluster = Cluster::start_combined(2, &[]);
+    cluster.client().create_replicated_topic("t", 1, 2, &[]);
+    run(cluster.node(1), &format!("cluster config --set {KEY}=topics=t;replicas>=2")).ok();
+    for option in ["--dry-run", "--yes"] {
+        let line = format!("topic alter t -r 1 {option}");
+        run(cluster.node(1), &line).fails().says(">=2, but 't' would have 1 (POLICY_VIOLATION)");
     }
 }

@@ -31,6 +31,12 @@ pub(super) fn check(facts: &Facts, findings: &mut Findings) {
         return;
     }
     let policies = Policies::read(&stored);
+    let used = SortedSet::from_iter(facts.topics.keys().flat_map(|it| policies.names_for(it)));
+    let names = stored.keys().filter_map(|key| key.strip_prefix(policy::KEY_PREFIX));
+    for name in names.filter(|name| !used.contains(name)) {
+        let text = "covers no checked topic; its patterns are not regular expressions";
+        findings.warning("policies", format!("'{name}' {text}"));
+    }
     let mut broken: SortedMap<_, SortedSet<String>> = SortedMap::new();
     for (name, topic) in &facts.topics {
         for it in violations(facts, &policies, name, topic) {

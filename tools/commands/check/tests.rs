@@ -332,6 +332,7 @@ fn every_topic_that_breaks_a_policy_is_listed() {
         ("partitions>=2", Yes, "t9 (1)"),
         ("retention.ms<=5", Yes, "t (no limit)"),
         ("deny=create", Yes, "'p' denies creation: t, t1"),
+        ("except=t*; deny=trim", Yes, "'p' covers no checked topic"),
         ("replicas>3", No, "'p' is malformed"),
     ] {
         let change = |it: &mut Facts| {

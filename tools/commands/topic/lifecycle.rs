@@ -3,10 +3,12 @@
 use base::SortedSet;
 use clap::{ArgGroup, Args, value_parser};
 use client::{ConfigResource, Result, requests};
+use config::policy::Action;
 use protocol::create_partitions_request::CreatePartitionsTopic;
 use protocol::{CreatePartitionsRequest, DeleteTopicsRequest, ErrorCode, Str};
 
 use super::describe::replication_factor;
+use super::policies::KnownPolicies;
 use super::replication;
 use crate::configs::Changes;
 use crate::error::{check, fatal, has_code, single};
@@ -215,6 +217,10 @@ impl Delete {
                 return Err(fatal(format!("topic {name:?} {role}; --internal deletes it anyway")));
             }
             table.push(row![&**name, topic.partitions.len()]);
+        }
+        if self.confirmation.dry_run {
+            let policies = KnownPolicies::of(session);
+            names.iter().try_for_each(|name| policies.check_action(name, Action::Delete))?;
         }
         let action = format!("delete {} with all records", counted(names.len(), "topic"));
         if !self.confirmation.approves(&table, &action)? {

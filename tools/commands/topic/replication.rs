@@ -3,6 +3,7 @@
 use balancer::Goals;
 use client::Result;
 
+use super::policies::KnownPolicies;
 use crate::error::fatal;
 use crate::moves::{Exclusions, Mover, Pace, Proposal, Snapshot};
 use crate::plan::Confirmation;
@@ -42,6 +43,12 @@ impl Change {
         let is_moving = snapshot.moving.keys().any(|it| &*it.0 == topic);
         if tasks.is_empty() && !is_moving && mover.has_rival() {
             return Ok(Self { mover: None, previous: None });
+        }
+        if confirmation.dry_run {
+            let policies = KnownPolicies::of(session);
+            tasks
+                .iter()
+                .try_for_each(|it| policies.check_replicas(topic, it.from.len(), factor))?;
         }
         mover.submit(tasks);
         mover.prepare(&snapshot, confirmation.dry_run)?;

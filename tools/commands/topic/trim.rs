@@ -2,9 +2,11 @@
 
 use clap::{ArgGroup, Args, value_parser};
 use client::{ConfigResource, Result};
+use config::policy::Action;
 use protocol::DeleteRecordsRequest;
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
+use super::policies::KnownPolicies;
 use crate::error::{check, fatal, single};
 use crate::offsets::{self, Isolation, Position};
 use crate::plan::{self, Confirmation};
@@ -70,6 +72,8 @@ impl Trim {
         if self.topic == tiering::METADATA_TOPIC {
             return Err(fatal(format!("cannot trim {:?}: it locates all tiered data", self.topic)));
         }
+        // A DeleteRecords response has no message that could name the policy.
+        KnownPolicies::of(session).check_action(&self.topic, Action::Trim)?;
         // DeleteRecords has no validation mode. If the configs are unreadable, the leaders decide.
         let configs =
             configs::describe(session, ConfigResource::Topic(&self.topic)).unwrap_or_default();
