@@ -30,7 +30,7 @@ controller.quorum.fetch.timeout.ms=15000
 controller.quorum.request.timeout.ms=15000
 END
     if [ "$earlier_boots" = 0 ]; then
-        su node -c "corelane format -t cGxhdGZvcm0tY2x1c3Rlcg -c $1.properties"
+        su node -c "corelane format -t cGxhdGZvcm0tY2x1c3Rlcg -c $1.properties" >/dev/null
     fi
 }
 
@@ -62,7 +62,8 @@ records() {
 # Reads from the disks, and expects exactly the records up to $1.
 verify() {
     echo 3 >/proc/sys/vm/drop_caches
-    corelane consume kept --until-end --fields key,value --separator = --timeout 120 >found
+    corelane consume kept --until-end --fields key,value --separator = --timeout 120 \
+        >found 2>consume.log
     records 1 "$1" >expected
     sort -n found | cmp - expected
     echo "read $1 records $2"
@@ -103,7 +104,7 @@ done
 kill -KILL "$(cat 3.pid)"
 wait "$(cat 3.pid)" || true
 records $((count + 1)) $((count + records_per_boot)) |
-    corelane produce kept --key-separator = --timeout 120
+    corelane produce kept --key-separator = --timeout 120 2>produce.log
 start 3
 await_health
 kill -TERM "$(cat 2.pid)"

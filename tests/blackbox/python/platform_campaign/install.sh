@@ -19,7 +19,7 @@ try_package() {
     [[ $(stat --format='%U %G %a' /var/lib/corelane) == 'corelane corelane 750' ]]
     [[ $(systemctl show --value --property=ActiveState corelane) == inactive ]]
     setpriv --reuid=corelane --regid=corelane --clear-groups \
-        corelane format -t "$(corelane random-uuid)" -c $config
+        corelane format -t "$(corelane random-uuid)" -c $config >/dev/null
     systemctl enable --now corelane
     serves_a_topic corelane
 

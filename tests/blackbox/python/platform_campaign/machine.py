@@ -9,6 +9,8 @@ from typing import NamedTuple
 from supplies import HERE, Failure, debian, guest_packages, locate, run
 
 BOOT_SECONDS_MAX = 1800
+# TLS handshakes have a low priority, so they time out unless the slow shards leave a CPU spare.
+CPUS = 4
 DISK_BYTES = 8 << 30
 # The last line of a guest's script.
 PASSED = "all checks passed"
@@ -65,7 +67,8 @@ class Machine:
         options = f"{architecture.boot_options} quiet panic=-1 mitigations=off cryptomgr.notests"
         line = ["timeout", "--foreground", str(BOOT_SECONDS_MAX)]
         line += [locate(f"qemu-system-{architecture.name}"), *architecture.hardware.split()]
-        line += "-nodefaults -nic none -display none -serial stdio -no-reboot -smp 2 -m 3G".split()
+        line += "-nodefaults -nic none -display none -serial stdio -no-reboot -m 3G".split()
+        line += ["-smp", str(CPUS)]
         line += ["-kernel", next(tree.glob("boot/vmlinuz-*")), "-append", options]
         line += ["-initrd", "initramfs", "-device", "virtio-rng-pci"]
         for disk in ("ext4", "xfs"):
