@@ -6,45 +6,16 @@ use std::process::Command;
 use blackbox::{Broker, Program, Target, await_that, has_loop_disks, target};
 use faultfs::Unsynced;
 
+use crate::load::checkpointed::{
+    RECORD_BYTES, check_records, checkpoints, write, write_checkpointed,
+};
 use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
 use crate::monitoring::{add_admin_listener, get};
 use crate::procedures::passes_on;
 
 const SETTINGS: [(&str, &str); 2] =
     [("corelane.segment.checkpoint.interval.ms", "50"), ("broker.session.timeout.ms", "4000")];
-const RECORD_BYTES: usize = 50_000;
 const SEGMENT: &str = "t-0/00000000000000000000.log";
-
-fn value(offset: i64) -> String {
-    format!("{offset:010}").repeat(RECORD_BYTES / 10)
-}
-
-fn write(broker: &Broker, topic: &str, offsets: std::ops::Range<i64>) {
-    let client = broker.client();
-    offsets.for_each(|offset| assert_eq!(client.produce(topic, 0, &[value(offset)]), offset));
-}
-
-/// Returns the end offset.
-fn check_records(broker: &Broker, topic: &str) -> i64 {
-    let values = broker.client().read_values(topic, 0);
-    assert!(values.iter().zip(0..).all(|(found, offset)| *found == value(offset)), "{topic}");
-    values.len() as i64
-}
-
-fn checkpoints(broker: &Broker) -> Vec<i64> {
-    let files = fs::read_dir(broker.data().join("t-0")).expect("the log exists").flatten();
-    files
-        .filter_map(|it| it.file_name().to_str()?.split_once(".checkpoint-")?.0.parse().ok())
-        .collect()
-}
-
-/// One record is too little for a checkpoint, so the last may remain.
-fn write_checkpointed(broker: &Broker, offsets: std::ops::Range<i64>) {
-    write(broker, "t", offsets.clone());
-    await_that("the log has a checkpoint at its end", || {
-        checkpoints(broker).iter().any(|offset| offset + 1 >= offsets.end)
-    });
-}
 
 /// The bytes that the device of the node's directory has read.
 fn bytes_read(broker: &Broker) -> usize {

@@ -1,6 +1,7 @@
 //! A workload of producers, topic churn and offset commits that records every acknowledgement, and
 //! verifies them after the broker has crashed and restarted.
 
+pub(crate) mod checkpointed;
 mod churn;
 mod replicated;
 mod wide;

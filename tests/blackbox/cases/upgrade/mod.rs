@@ -2,6 +2,7 @@
 //! `tests/blackbox/fixtures/README.md` describes the fixtures. Each module writes and checks one
 //! part.
 
+mod checkpoints;
 mod groups;
 mod journal;
 mod security;
@@ -105,6 +106,16 @@ fn release_0_3_0_opens_after_a_clean_shutdown() {
 #[test]
 fn release_0_3_0_opens_after_a_crash() {
     check_all(restore("format-2-0.3.0", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]));
+}
+
+#[test]
+fn release_0_4_0_opens_after_a_clean_shutdown() {
+    check_all(restore("format-3-0.4.0", &[]));
+}
+
+#[test]
+fn release_0_4_0_opens_after_a_crash() {
+    check_all(restore("format-3-0.4.0", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]));
 }
 
 #[test]
