@@ -109,3 +109,25 @@ fn a_config_passes_if_it_is_allowed_or_no_worse() {
         assert_eq!(found.as_deref(), offending, "{clause}: {old} to {new}");
     }
 }
+
+/// The definition of a pattern, in exponential time.
+fn matches_slowly(pattern: &str, topic: &str) -> bool {
+    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == topic };
+    let Some(topic) = topic.strip_prefix(prefix) else { return false };
+    (0..=topic.len()).any(|skipped| matches_slowly(rest, &topic[skipped..]))
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_pattern_matches_as_defined(pattern in "[ab*]{0,5}", topic in "[ab]{0,5}") {
+        assert_eq!(matches(&pattern, &topic), matches_slowly(&pattern, &topic));
+    }
+
+    #[test]
+    fn no_further_clause_lifts_a_denial(
+        clauses in "((topics|deny|replicas|retention\\.ms|é)[<> ]?=?[-0-9a*,é]{0,3};?){0,4}",
+    ) {
+        let policies = Policies::read(&stored(&format!("topics=t; {clauses}; deny=delete")));
+        assert_eq!(policies.denials("t", Action::Delete).count(), 1);
+    }
+}

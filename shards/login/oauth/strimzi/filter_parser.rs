@@ -153,3 +153,23 @@ fn split_pattern(text: &str) -> Option<(&str, &str)> {
         };
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_edit_of_a_check_causes_a_panic() {
+        let text = r"(@.a == 'x' || @['b'].c > 1) && !(@.a =~ /y\d+/) && @.d anyof ['x', 2]";
+        let claims = serde_json::json!({"a": "x", "b": {"c": 2}, "d": ["x"]});
+        assert_eq!(super::parse(text).unwrap().matches(&claims), Some(true));
+        let mut verdicts = std::collections::BTreeSet::new();
+        for at in 0..text.len() {
+            for new in ["", "é", "\\", "'", "/", "(", "[", "]", "99999999999999999999"] {
+                for rest in ["", &text[at + 1..]] {
+                    let filter = super::parse(&format!("{}{new}{rest}", &text[..at]));
+                    verdicts.insert(filter.ok().and_then(|it| it.matches(&claims)));
+                }
+            }
+        }
+        assert_eq!(verdicts, [None, Some(false), Some(true)].into());
+    }
+}
