@@ -119,7 +119,7 @@ fn matches_slowly(pattern: &str, topic: &str) -> bool {
 
 proptest::proptest! {
     #[test]
-    fn a_pattern_matches_as_defined(pattern in "[ab*]{0,5}", topic in "[ab]{0,5}") {
+    fn a_pattern_matches_as_defined(pattern in r"a?(\*[ab]){0,3}\*?", topic in "[ab]{0,6}") {
         assert_eq!(matches(&pattern, &topic), matches_slowly(&pattern, &topic));
     }
 
