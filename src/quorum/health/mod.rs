@@ -4,6 +4,8 @@
 //! shard's reply. A report is therefore sent even while either is stuck.
 
 mod probes;
+#[cfg(test)]
+mod tests;
 
 use base::{Duration, Instant, NodeId, ShardId, Token, millis};
 use io_api::Effects;
@@ -52,8 +54,10 @@ pub(crate) struct HealthMonitor {
     /// When a follower last acknowledged records. It would not if this broker had been fenced.
     followed_at: Instant,
     silent_peers: Vec<NodeId>,
-    /// Set while other brokers have probably taken over: when clients are disconnected next.
-    disconnect_at: Option<Instant>,
+    /// Whether other brokers have probably taken over.
+    has_abandoned: bool,
+    /// The earliest time at which clients may be disconnected again.
+    disconnect_at: Instant,
 }
 
 /// The report of a broker that has measured nothing.
@@ -95,7 +99,8 @@ impl HealthMonitor {
             refused_at: Instant::ZERO,
             followed_at: Instant::ZERO,
             silent_peers: Vec::new(),
-            disconnect_at: None,
+            has_abandoned: false,
+            disconnect_at: Instant::ZERO,
         }
     }
 
@@ -161,9 +166,9 @@ impl HealthMonitor {
         let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
         let misses_elections = may_act && (is_isolated || is_stalled);
         let disconnects_clients =
-            misses_elections && self.disconnect_at.is_some_and(|at| at <= now);
+            misses_elections && self.has_abandoned && self.disconnect_at <= now;
         if disconnects_clients {
-            self.disconnect_at = Some(now + DISCONNECT_INTERVAL);
+            self.disconnect_at = now + DISCONNECT_INTERVAL;
         }
         let isolated_from = misses_elections.then(|| self.silent_peers.clone());
         HealthCheck { may_act, isolated_from, disconnects_clients }
@@ -177,14 +182,7 @@ impl HealthMonitor {
         all.keep_medians();
         self.silent_peers =
             all.leaders.iter().filter(|it| it.1 >= PEER_TIMEOUT).map(|it| it.0).collect();
-        match (self.disconnect_at, all.has_abandoned) {
-            (None, true) => tracing::error!(
-                "the broker gets no metadata and has lost its followers; sending clients away"
-            ),
-            (Some(_), false) => tracing::info!("the broker no longer sends clients away"),
-            _ => {}
-        }
-        self.disconnect_at = all.has_abandoned.then(|| self.disconnect_at.unwrap_or(now));
+        self.update_abandoned(now, all.has_abandoned);
         let mut report = HealthReport {
             is_saturated: all.is_saturated,
             traffic: (all.traffic_bytes as f32 / 1024.0 / REPORT_INTERVAL.as_secs_f32()) as u32,
@@ -197,6 +195,20 @@ impl HealthMonitor {
         };
         report.directories.iter_mut().zip(all.stalls).for_each(|(it, stall)| it.stall = stall);
         report
+    }
+
+    fn update_abandoned(&mut self, now: Instant, is_reported: bool) {
+        // A late shard has not withdrawn its last reply. That reply expires if the shard is stuck.
+        let is_incomplete = self.awaited.iter().flatten().any(|at| now.since(*at) < STALL_TIMEOUT);
+        if is_reported && !self.has_abandoned {
+            self.has_abandoned = true;
+            tracing::error!(
+                "the broker gets no metadata and has lost its followers; sending clients away"
+            );
+        } else if self.has_abandoned && !is_reported && !is_incomplete {
+            self.has_abandoned = false;
+            tracing::info!("the broker no longer sends clients away");
+        }
     }
 
     /// The length of a wait, without the part that precedes a pause of this shard.

@@ -1,0 +1,60 @@
+//! The health monitor of a broker that has one data shard and hears from no controller.
+
+use io_api::Effect;
+
+use super::*;
+use crate::testing::{image_of, params};
+
+/// Runs a check and its report. The shard replies with `has_abandoned`, unless that is `None`.
+/// Returns whether the check disconnects clients.
+fn check(monitor: &mut HealthMonitor, has_abandoned: Option<bool>) -> bool {
+    let (image, mut effects) = (image_of([]), Effects::new());
+    let situation = Situation {
+        image: &image,
+        mode: DemotionMode::Act,
+        heard_at: Instant::ZERO,
+        waiting_since: None,
+    };
+    assert!(monitor.poll(monitor.next_timer(), situation, &mut effects).is_none());
+    if let Some(has_abandoned) = has_abandoned {
+        monitor.on_reply(ShardId(0), ShardHealth { has_abandoned, ..ShardHealth::default() });
+    }
+    assert!(monitor.poll(monitor.next_timer(), situation, &mut effects).is_some());
+    effects.drain().any(|effect| match effect {
+        Effect::Mesh { message: Message::Request { body: Request::Health(check), .. }, .. } => {
+            check.disconnects_clients
+        }
+        _ => false,
+    })
+}
+
+/// A monitor whose shard has just reported an abandoned partition.
+fn isolated() -> HealthMonitor {
+    let mut monitor = HealthMonitor::new(&params());
+    while monitor.checked_at < Instant::ZERO + STALL_TIMEOUT {
+        assert!(!check(&mut monitor, Some(false)));
+    }
+    assert!(!check(&mut monitor, Some(true)));
+    monitor
+}
+
+#[test]
+fn clients_are_disconnected_once_per_interval_however_the_replies_alternate() {
+    for other in [Some(true), Some(false), None] {
+        let (mut monitor, replies) = (isolated(), [other, Some(true)]);
+        let disconnects = (0..10).filter(|index| check(&mut monitor, replies[index % 2]));
+        assert_eq!(Vec::from_iter(disconnects), [0, 4, 8], "{other:?}");
+    }
+}
+
+#[test]
+fn a_reply_holds_until_the_shard_withdraws_it_or_is_stuck() {
+    for (reply, expected) in [(Some(false), 0), (None, 10)] {
+        let mut monitor = isolated();
+        let ended_after = (0..20).find(|_| {
+            check(&mut monitor, reply);
+            !monitor.has_abandoned
+        });
+        assert_eq!(ended_after, Some(expected), "{reply:?}");
+    }
+}
