@@ -59,7 +59,7 @@ impl Reader {
         for part in &params.partitions {
             let fetched = results.push_mut(Fetched::empty());
             let token = logs.find(part.key);
-            self.read_partition(cx, logs, partitions, (mode, part, token), budget, fetched)?;
+            self.read_partition(cx, logs, partitions, mode, part, token, budget, fetched)?;
             readiness += fetched.readiness;
             budget = budget.saturating_sub(fetched.bytes);
         }
@@ -74,7 +74,9 @@ impl Reader {
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &Partitions,
-        (mode, part, token): (&FetchMode, &FetchPartition, Option<Token>),
+        mode: &FetchMode,
+        part: &FetchPartition,
+        token: Option<Token>,
         budget: u32,
         fetched: &mut Fetched,
     ) -> Result<(), (Token, Blocker)> {

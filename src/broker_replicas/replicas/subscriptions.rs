@@ -197,10 +197,10 @@ impl Subscriptions {
     /// Fails the requests that have waited too long for a log.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, expired: &Set<Requester>) {
         self.blocked.retain(|id, _| {
-            let it = self.all.get_mut(id).expect("a blocked subscription exists");
-            let is_expired = it.requester().is_some_and(|by| expired.contains(&by));
+            let subscription = self.all.get_mut(id).expect("a blocked subscription exists");
+            let is_expired = subscription.requester().is_some_and(|by| expired.contains(&by));
             if is_expired {
-                it.fail_request(cx);
+                subscription.fail_request(cx);
             }
             !is_expired
         });
@@ -232,12 +232,12 @@ impl Subscriptions {
         let mut kept = 0;
         for index in 0..watchers.len() {
             let watcher @ Watcher { id, slot, .. } = watchers[index];
-            let it = match self.all.at(watcher.index) {
-                Some((found, it)) if found == id => it,
+            let subscription = match self.all.at(watcher.index) {
+                Some((found, subscription)) if found == id => subscription,
                 _ => locate(&mut self.all, id).expect("a watcher is subscribed"),
             };
-            let needs_read = needs_read(&it.mode);
-            let entry = it.activate(partitions, slot).expect("a watcher is subscribed");
+            let needs_read = needs_read(&subscription.mode);
+            let entry = subscription.activate(partitions, slot).expect("a watcher is subscribed");
             entry.unreported_offsets = None;
             if !needs_read {
                 watchers[kept] = watcher;
@@ -245,9 +245,11 @@ impl Subscriptions {
                 continue;
             }
             entry.watched = None;
-            let owes_update =
-                matches!(it.state, State::Quiet | State::Delayed { .. } | State::Streaming);
-            if owes_update && !std::mem::replace(&mut it.is_woken, true) {
+            let owes_update = matches!(
+                subscription.state,
+                State::Quiet | State::Delayed { .. } | State::Streaming
+            );
+            if owes_update && !std::mem::replace(&mut subscription.is_woken, true) {
                 self.woken.push(id);
             }
         }
@@ -398,7 +400,9 @@ impl Subscriptions {
                 cx,
                 logs,
                 partitions,
-                (&subscription.mode, part, log),
+                &subscription.mode,
+                part,
+                log,
                 budget,
                 fetched,
             ) {
