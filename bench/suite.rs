@@ -400,8 +400,9 @@ mod tests {
             [("rf3-peak", "kafka-3"), ("rf3-latency", "kafka-3"), ("rf3-latency", "corelane-3")];
         assert_eq!(planned("suite --only rf3-latency").unwrap(), expected);
         assert_eq!(planned("suite --only rf3-latency --targets corelane").unwrap(), expected[2..]);
-        let sustained = planned("suite --only sustained").unwrap();
-        assert!(sustained.contains(&("undisturbed", "corelane-retention")));
+        let loads = planned("suite --only catch-up").unwrap().into_iter().map(|(load, _)| load);
+        let expected = ["sustained-peak", "sustained-latency", "catch-up", "catch-up"];
+        assert_eq!(Vec::from_iter(loads), expected);
         assert!(planned("suite --only rf3").unwrap_err().contains("there are sustained-peak, "));
     }
 
@@ -416,7 +417,7 @@ mod tests {
         let sustained = questions.iter().filter(|(_, setup)| *setup == "corelane-retention");
         assert_eq!(
             Vec::from_iter(sustained.map(|(load, _)| *load)).join(" "),
-            "sustained-peak sustained-latency undisturbed cold-replay catch-up wide-peak wide-tail"
+            "sustained-peak sustained-latency cold-replay catch-up wide-peak wide-tail"
         );
     }
 

@@ -498,11 +498,7 @@ const SPREAD: Perf = Perf {
 const SUSTAINED_PEAK: Load = load("sustained-peak", "MB/s", |it| sustained::peak(it, 12));
 const SUSTAINED_LATENCY: Load =
     load("sustained-latency", "ms", |it| sustained::p99(it, half_of_kafka(it)?));
-const UNDISTURBED: Load = load("undisturbed", "ms", |it| {
-    let run = it.store.get(SUSTAINED_LATENCY.name, it.testbed.setup.name).unwrap_or_default();
-    let p99 = run.table.first().and_then(|line| line.get(Figures::PRODUCE_P99));
-    p99.copied().map(Measurement::of).ok_or_else(|| "sustained-latency has not run".to_owned())
-});
+const UNDISTURBED: Load = SUSTAINED_LATENCY.column(Figures::PRODUCE_P99, "ms");
 const COLD_REPLAY: Load =
     load("cold-replay", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, Reader::Consumer));
 const CATCH_UP: Load =
@@ -755,7 +751,7 @@ const fn visibility(
 const fn beside_backlog(title: &'static str, load: Load) -> Row {
     let row = alone(title, load, CORELANE_RETENTION);
     row.against((UNDISTURBED, CORELANE_RETENTION), "without it")
-        .needs((SUSTAINED_LATENCY, CORELANE_RETENTION))
+        .needs((SUSTAINED_PEAK, KAFKA_RETENTION))
         .minimal(load)
 }
 

@@ -41,23 +41,27 @@ impl Measurement {
         Self { value: Some(value), rounds: vec![value], ..Self::default() }
     }
 
-    /// The median of one or more passes with their spread, or a pass that has failed.
+    /// The median and the spread of each figure in one or more passes, or a pass that has failed.
     pub(super) fn median_of(passes: &mut [Self]) -> Self {
         passes.sort_by(|a, b| a.value.partial_cmp(&b.value).unwrap_or(Ordering::Equal));
         if passes[0].value.is_none() {
             return passes[0].clone();
         }
-        let (median, mut spread) = (&passes[passes.len() / 2], BTreeMap::new());
+        let median = &passes[passes.len() / 2];
+        let mut result = median.clone();
         let columns = median.table.iter().take(1).flat_map(BTreeMap::keys);
         for column in columns.map(|name| Some(name.as_str())).chain([None]) {
             let mut figures = Vec::from_iter(passes.iter().filter_map(|it| it.figure(column)));
             figures.sort_by(f64::total_cmp);
+            if let Some(column) = column {
+                result.table[0].insert(column.to_owned(), figures[figures.len() / 2]);
+            }
             if figures.len() >= SPREAD_PASSES_MIN {
                 let ends = [figures[0], figures[figures.len() - 1]];
-                spread.insert(column.unwrap_or(VALUE).to_owned(), ends);
+                result.spread.insert(column.unwrap_or(VALUE).to_owned(), ends);
             }
         }
-        Self { spread, ..median.clone() }
+        result
     }
 
     /// The spread of the [figure](Self::figure) of `column`.
@@ -108,5 +112,21 @@ impl Store {
 
     fn path(&self, load: &str, setup: &str) -> PathBuf {
         self.directory.join(format!("{load}.{setup}.json"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_figure_has_its_own_median_and_spread() {
+        let mut passes = [(1.0, 20.0), (2.0, 90.0), (3.0, 10.0)].map(|(value, p99)| Measurement {
+            table: vec![BTreeMap::from([("p99".to_owned(), p99)])],
+            ..Measurement::of(value)
+        });
+        let result = Measurement::median_of(&mut passes);
+        assert_eq!((result.value, result.figure(Some("p99"))), (Some(2.0), Some(20.0)));
+        assert_eq!(result.spread_of(Some("p99")), Some([10.0, 90.0]));
     }
 }
