@@ -5,6 +5,7 @@
 //! A round also installs the replacement of a damaged segment, which `patch` writes.
 
 mod budget;
+mod deleted_keys;
 mod earlier;
 mod filter;
 mod key;
@@ -36,6 +37,7 @@ use crate::step::{LogEffects, LogEvent, LogStep, Step, ignore_missing};
 use crate::tail::Tail;
 
 pub(crate) use budget::CleaningBudget;
+pub use deleted_keys::{DeletedKeys, KeyPass};
 pub(crate) use filter::{Filter, Filtered, Filtering, LastRecord};
 pub(crate) use key::{KeyHash, KeyHasher};
 pub(crate) use offset_map::OffsetMap;

@@ -18,6 +18,7 @@ mod cache_allowance;
 mod checkpoint_format;
 mod cleaner;
 mod config;
+mod damage_record;
 mod deleter;
 mod directory;
 mod epoch_cache;
@@ -59,7 +60,7 @@ pub use checkpoint_format::{
     BadFile, MetaProperties, format_clean_shutdown, format_epochs, format_offsets,
     parse_clean_shutdown, parse_epochs, parse_offsets,
 };
-pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches};
+pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, KeyPass};
 pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,

@@ -7,7 +7,9 @@ mod append;
 mod caches;
 mod checkpoints;
 mod checks;
+mod damage_record;
 mod future_replica;
+mod gaps;
 mod group_commit;
 mod invariants;
 mod maintenance;
@@ -26,6 +28,7 @@ use crate::appender::Appender;
 use crate::cache_allowance::CacheAllowance;
 use crate::cleaner::Cleaner;
 use crate::config::{Checkpoints, LogConfig, LogParams};
+use crate::damage_record::DamageRecord;
 use crate::deleter::SegmentDeleter;
 use crate::epoch_cache::EpochCache;
 use crate::eviction::Eviction;
@@ -88,6 +91,7 @@ pub struct Log {
     searcher: Searcher,
     cleaner: Cleaner,
     integrity: Integrity,
+    damage_record: DamageRecord,
     deleter: SegmentDeleter,
     pacing: Pacing,
     expiry: ExpiryGuard,
@@ -161,6 +165,7 @@ impl Log {
             searcher: Searcher::new(tuning),
             cleaner: Cleaner::default(),
             integrity: Integrity::default(),
+            damage_record: DamageRecord::default(),
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
             expiry: ExpiryGuard::Off,
@@ -208,6 +213,7 @@ impl Log {
             Step::Checkpoint => self.on_checkpoint_step(now, outcome.done(), out),
             Step::CheckpointIndex => self.on_index_synced(now, outcome.done(), out),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out),
+            Step::Damage => self.on_damage_recorded(now, outcome.done(), out),
             Step::Search(token) => {
                 let read = self.check_search_read(token, outcome.read());
                 self.on_search_read(token, read, out, events)
@@ -262,6 +268,7 @@ impl Log {
         if self.retry_at.take_if(|at| *at <= now.mono).is_none() {
             return;
         }
+        self.damage_record.allow_retry();
         match self.lifecycle.operation_mut() {
             Some(Operation::Recovering(recovery)) => return recovery.retry(out),
             Some(Operation::Truncating(truncation)) => return truncation.retry(out),
@@ -275,6 +282,7 @@ impl Log {
         self.appender.retry_rollback(&self.segments, out);
         self.write_epochs(now, out);
         self.write_aborted(out);
+        self.record_damage(out);
         self.seal_next(out);
         self.deleter.retry(out);
         if self.state() == LogState::Deleting {
@@ -298,6 +306,7 @@ impl Log {
         self.uploads = UploadLoader::default();
         self.cleaner.abandon();
         self.integrity = Integrity::default();
+        self.damage_record = DamageRecord::default();
         self.deleter.abandon();
         self.committed = None;
         self.retry_at = None;

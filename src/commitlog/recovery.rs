@@ -1,12 +1,14 @@
 //! Creates a log's files, or loads and repairs those of an earlier run (`LogLoader`).
 //!
 //! A segment is either loaded, or recovered: every batch after its checkpoint is validated, and the
-//! indexes are rebuilt. The log ends at the first invalid byte, and later segments are deleted.
-//! Those deletions, and the records above the recovery point, are synced before the log opens.
+//! indexes are rebuilt. Unless another replica can repair it, the log ends at the first invalid
+//! byte, and later segments are deleted. Those deletions, and the records above the recovery point,
+//! are synced before the log opens.
 //! `docs/contributing/log_recovery.md` lists the cases.
 
 mod checkpoints;
 mod completion;
+mod corrupt;
 mod discarded;
 mod epoch_flips;
 mod gap;
@@ -38,6 +40,7 @@ use crate::atomic_file::AtomicFile;
 use crate::batch_positions::BatchPositions;
 use crate::checkpoint_format;
 use crate::config::{Checkpoints, LogParams};
+use crate::damage_record::{DamageRecord, Finding};
 use crate::epochs::Epochs;
 use crate::index::SegmentIndex;
 use crate::names;
@@ -88,6 +91,8 @@ pub(crate) struct Recovered {
     pub(crate) deleted_files: Vec<FileRef>,
     /// The segments that must be checked for a gap after them.
     pub(crate) unchecked_ends: SortedSet<Offset>,
+    pub(crate) findings: SortedSet<Finding>,
+    pub(crate) record: DamageRecord,
     pub(crate) checkpoints: Vec<CheckpointName>,
     pub(crate) cases: Cases,
 }
@@ -143,6 +148,11 @@ pub(crate) struct Recovery {
     orphans: SortedSet<Offset>,
     /// The log start offset, if it stays although its segment may be missing.
     kept_start: Option<Offset>,
+    /// The damage that this recovery has found, or that an earlier run has recorded.
+    findings: SortedSet<Finding>,
+    record: DamageRecord,
+    /// Whether an earlier pass has shown that no corrupt segment can be kept.
+    must_truncate: bool,
     /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
@@ -175,6 +185,7 @@ enum Stage {
     ReadingEpochs,
     ReadingMetadata,
     WritingMetadata(AtomicFile),
+    RecordingDamage,
     Checkpoint(CheckpointStage),
     Producers(ProducersStage),
     Restarting(RestartStage),
@@ -243,6 +254,7 @@ impl Recovery {
     fn start_over(&mut self, out: &mut Out) {
         let mut fresh = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
         fresh.flips.current = self.flips.current;
+        fresh.must_truncate = self.must_truncate;
         *self = Self { set_aside: self.set_aside.take(), misplaced: self.misplaced, ..fresh };
     }
 
@@ -316,6 +328,9 @@ impl Recovery {
             leftovers: Vec::new(),
             orphans: SortedSet::new(),
             kept_start: None,
+            findings: SortedSet::new(),
+            record: DamageRecord::default(),
+            must_truncate: false,
             must_sync_directory: false,
             cases: Cases::default(),
         }
@@ -472,6 +487,12 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         match stage {
+            Stage::RecordingDamage => {
+                self.record.on_done(outcome.done())?;
+                if !self.record_findings(out) {
+                    return self.load_checkpoint(now, out);
+                }
+            }
             Stage::FinishingSegment { outstanding } => {
                 done_or_missing(outcome)?;
                 if outstanding == 1 {
@@ -739,6 +760,9 @@ impl Recovery {
             )));
         }
         let Some(invalid) = walk.invalid else { return self.check_gap(now, walk, out) };
+        if self.may_keep_corrupt() {
+            return Ok(self.keep_corrupt(&walk, out));
+        }
         let lost = walk.files.log_bytes - walk.valid_bytes;
         let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
         self.note(case, format_args!("truncating to offset {end}, discarding {lost} bytes"));

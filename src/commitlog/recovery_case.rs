@@ -50,6 +50,8 @@ cases! {
     Torn = "torn",
     /// An invalid or out-of-order batch.
     Corrupt = "corrupt",
+    /// The same in a durable segment of a replicated log, which is kept for its repair.
+    CorruptSealed = "corrupt-sealed",
     /// Batches that are missing between two segments.
     BatchesMissing = "batches-missing",
     /// A gap between two segments that no crash explains.

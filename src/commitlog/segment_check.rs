@@ -19,12 +19,28 @@ use crate::segments::Segments;
 pub enum CheckReason {
     /// A reader has failed. The check reads what that has read, through the page cache.
     Suspicion,
+    /// The log has opened with the trace of a later segment. The check is that of `End`.
+    Trace,
     /// The log has opened. Only the last batch headers are read, to find a gap after them.
     End,
     /// An operator has asked for it.
     Request,
+    /// Recovery has skipped bytes of the segment, or an earlier run has found it corrupt.
+    Unverified,
     /// It is the segment's turn in the background scrub.
     Scrub,
+}
+
+impl CheckReason {
+    /// Whether the check reads only the last batch headers.
+    pub(crate) fn reads_only_end(self) -> bool {
+        matches!(self, Self::Trace | Self::End)
+    }
+
+    /// Whether the check reads the disk itself, and leaves the page cache alone.
+    pub(crate) fn is_uncached(self) -> bool {
+        matches!(self, Self::Request | Self::Unverified | Self::Scrub)
+    }
 }
 
 /// The check of one segment, with one read in flight. [`crate::Log::finish_check`] ends it.
@@ -82,9 +98,9 @@ impl SegmentCheck {
         });
         Self {
             reason,
-            file: match reason {
-                CheckReason::Suspicion | CheckReason::End => FileRef::new(&*original.path()),
-                CheckReason::Request | CheckReason::Scrub => FileRef::uncached(&*original.path()),
+            file: match reason.is_uncached() {
+                true => FileRef::uncached(&*original.path()),
+                false => FileRef::new(&*original.path()),
             },
             original,
             offsets: segment.base..segments.end_of(index),
@@ -93,7 +109,7 @@ impl SegmentCheck {
             fault: None,
             previous: segment.base,
             epoch_max,
-            last_entry: last_entry.filter(|_| reason == CheckReason::End && bytes > 0),
+            last_entry: last_entry.filter(|_| reason.reads_only_end() && bytes > 0),
             scanner: Scanner::checking(0, bytes.into(), tuning),
             tuning,
         }

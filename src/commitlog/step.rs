@@ -48,6 +48,8 @@ pub(crate) enum Step {
     /// The sync of an index for it.
     CheckpointIndex,
     Epochs,
+    /// A change of the markers that record damage.
+    Damage,
     Search(Token),
     /// A read for the next upload.
     Upload,

@@ -4,6 +4,8 @@
 
 mod caches;
 mod copies;
+mod damage_record;
+mod deleted_keys;
 mod eviction;
 pub(crate) mod harness;
 mod indexes;

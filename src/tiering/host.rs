@@ -27,6 +27,9 @@ pub trait TieringHost {
     fn has_copy_lag(&self, key: Key) -> bool;
     /// Lets local retention delete the segments that end at or below `offset`.
     fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>);
+    /// Declares that the records from `offset` up to the local log start are in neither tier, so
+    /// that the replica looks for them on the others.
+    fn set_uncopied_from(&mut self, key: Key, offset: Option<Offset>);
     /// Sets the last offset that was copied before the log start passed all copies.
     fn set_last_expired_offset(&mut self, key: Key, offset: Option<Offset>);
     /// Moves the start of both tiers.

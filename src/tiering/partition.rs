@@ -138,7 +138,9 @@ impl Partition {
             .zip(replica)
             .filter(|_| self.highest_remote_offset.is_none())
             .and_then(|(index, replica)| retention::last_expired_offset(index, replica.log_start));
+        let uncopied = index.zip(replica).and_then(|(it, log)| retention::uncopied_from(it, &log));
         host.set_last_expired_offset(self.key, expired);
+        host.set_uncopied_from(self.key, uncopied);
         if let Some(offset) = index.and_then(|index| self.first_suspect(host, index)) {
             host.check_epochs(self.key, offset);
             let below = Some(offset.plus(-1)).filter(|it| it.0 >= 0);

@@ -80,6 +80,18 @@ pub(crate) fn gaps<'a>(
     gaps.filter(|gap| !gap.is_empty())
 }
 
+/// The start of the gap that ends at the local log start, if there is one.
+pub(crate) fn uncopied_from(index: &SegmentIndex, replica: &Replica<'_>) -> Option<Offset> {
+    let last = replica.local_start.plus(-1);
+    if last < replica.log_start.max(index.deleted_end())
+        || index.find(replica.lineage, last).is_some()
+    {
+        return None;
+    }
+    let gap = gaps(index, replica).find(|gap| gap.contains(&last))?;
+    Some(gap.start.max(index.deleted_end()))
+}
+
 /// The segments that a leader may delete, oldest first. A copy that began before `abandoned_ms` is
 /// no longer expected to finish.
 pub(crate) fn deletable<'a>(

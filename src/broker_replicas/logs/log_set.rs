@@ -597,7 +597,7 @@ impl LogSet {
     }
 
     pub(crate) fn request_care_if_needed(&mut self, token: Token) {
-        if self[token].needs_care() {
+        if self[token].needs_care() || self[token].doubtful_gap(0).is_some() {
             self.request_care(token);
         }
     }

@@ -370,7 +370,8 @@ impl ManagedLog {
 impl ManagedLog {
     /// Whether records are corrupt or missing, or are being repaired.
     pub fn is_damaged(&self) -> bool {
-        self.has_damaged_segments() || self.is_repairing() || self.lost_end.is_some()
+        let is_installing_repair = self.is_repairing() && self.reported.is_damaged;
+        self.has_proven_damage() || is_installing_repair || self.lost_end.is_some()
     }
 
     /// Where the log has ended before it lost committed records, until it is in sync again.
@@ -384,7 +385,12 @@ impl ManagedLog {
 
     #[inline]
     pub(super) fn needs_care(&self) -> bool {
-        self.is_damaged() || self.has_due_checks() || self.reported.is_damaged
+        self.has_damaged_segments()
+            || self.has_due_checks()
+            || self.is_repairing()
+            || self.lost_end.is_some()
+            || self.reported.is_damaged
+            || self.reported.awaits_repair
     }
 
     /// Whether a file operation can have given the checks or a repair something to do.

@@ -829,14 +829,14 @@ impl LogManager {
 
 fn size_of_log(log: &ManagedLog, offset_lag: i64, is_future: bool) -> LogSize {
     let (key, directory, size_bytes) = (log.key(), log.directory(), log.size_bytes());
-    let (is_damaged, is_checking) = (log.is_damaged(), log.has_due_checks());
+    let is_checking = log.has_due_checks() || log.has_damaged_segments() || log.is_repairing();
     LogSize {
         key,
         directory,
         size_bytes,
         offset_lag,
         is_future,
-        is_damaged,
+        is_damaged: log.is_damaged(),
         is_checking,
         tiering: None,
     }

@@ -178,9 +178,12 @@ impl Reader {
             logs[token].finish_check(&check);
             return logs.request_care(token);
         };
-        let (now, is_scrub) = (cx.now.mono, check.reason() == CheckReason::Scrub);
+        let (now, check_reason) = (cx.now.mono, check.reason());
+        let is_scrub = check_reason == CheckReason::Scrub;
         self.check = Some((key, check));
-        if is_scrub && (logs.is_overloaded(logs[token].directory()) || logs.is_any_loading()) {
+        // Nothing waits for these checks, and they read whole segments of every log.
+        let is_background = is_scrub || check_reason == CheckReason::Unverified;
+        if is_background && (logs.is_overloaded(logs[token].directory()) || logs.is_any_loading()) {
             self.resume_at = Some(now + BUSY_BACKOFF);
             return;
         }

@@ -4,13 +4,14 @@
 
 use std::ops::Range;
 
-use base::{CompactSort, Duration, NodeId, Offset, ProducerId};
+use base::{CompactSort, Duration, NodeId, Offset, ProducerId, SortedMap};
 use commitlog::{CopiedBatches, ReplicaCopy};
 use protocol::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, Records};
 
 use super::is_unfenced;
+use super::verdict::{self, Answer, Verdict, Witness};
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
 use crate::logs::ManagedLog;
@@ -26,32 +27,41 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Inquiry {
     pub(super) wanted: Range<Offset>,
+    /// The one replica that counts, or `None` for all replicas of the partition.
+    only: Option<NodeId>,
     /// The replicas that have not answered. The last one is being asked.
-    replicas: Vec<NodeId>,
+    unasked: Vec<NodeId>,
     question: Question,
     request: Option<RequestId>,
     response: Option<PartitionData>,
-    /// None of the others has a record below this offset.
-    absent_until: Offset,
-    /// The fullest copy with a gap. A loss can look like compaction to its replica, so the other
-    /// in-sync replicas are asked too.
-    best: Option<(NodeId, CopiedBatches)>,
-    /// Whether a replica's compacted log has no batch in the whole range.
-    is_compacted_away: bool,
-    /// Whether another replica's log starts later, so that an absence is no new loss.
-    pub(super) is_deleted: bool,
-    /// Whether every replica that was asked has shown what it has.
-    pub(super) is_conclusive: bool,
+    answers: SortedMap<NodeId, Answer>,
+    /// A loss can look like compaction to its replica, so copies with gaps are compared.
+    fullest: Option<(NodeId, CopiedBatches)>,
+    was_deleted: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum Outcome {
-    Found(NodeId, CopiedBatches),
-    /// Every replica has answered, and none has a record below this offset.
-    AbsentUntil(Offset),
-    /// The same, and compaction explains it.
-    Compacted(CopiedBatches),
-    Unavailable,
+    /// There are no batches if compaction has removed them all.
+    Found {
+        source: NodeId,
+        batches: CopiedBatches,
+    },
+    Absent(Absence),
+    /// Every replica has answered, but what may exist is unusable.
+    NoIntactCopy,
+    /// A replica that has not answered may have the records.
+    Undecided,
+}
+
+/// The proof that no replica has the first records of a range.
+#[derive(Debug)]
+pub(super) struct Absence {
+    pub(super) until: Offset,
+    /// The replicas that have said so.
+    pub(super) replicas: Vec<NodeId>,
+    /// Whether the log of one of them starts later, so that this is no new loss.
+    pub(super) was_deleted: bool,
 }
 
 /// A response without records can leave open what the replica has. A second Fetch settles that.
@@ -64,43 +74,52 @@ enum Question {
     LogEnd,
 }
 
+/// What a response shows.
+#[derive(Debug)]
+enum Reply {
+    Copy(ReplicaCopy),
+    AskAgain(Question),
+}
+
 impl Inquiry {
     /// Asks the ISR first, starting with `preferred`.
     pub(super) fn new(
+        cx: &Context<'_>,
         wanted: Range<Offset>,
         state: &metadata::Partition,
-        node: NodeId,
         preferred: NodeId,
     ) -> Self {
-        let mut replicas = Vec::from_iter(state.replicas.iter().copied().filter(|it| *it != node));
-        replicas.compact_sort_by_key(|it| (state.isr.contains(it), *it == preferred));
-        let (absent_until, question) = (wanted.end, Question::Records);
+        let others = state.replicas.iter().copied().filter(|it| *it != cx.setup.node);
+        let mut unasked = Vec::from_iter(others);
+        unasked.compact_sort_by_key(|it| (state.isr.contains(it), *it == preferred));
+        Self { only: None, unasked, ..Self::of_one(wanted, preferred) }
+    }
+
+    /// Asks only this replica.
+    pub(super) fn of_one(wanted: Range<Offset>, replica: NodeId) -> Self {
         Self {
             wanted,
-            replicas,
-            question,
+            only: Some(replica),
+            unasked: vec![replica],
+            question: Question::Records,
             request: None,
             response: None,
-            absent_until,
-            best: None,
-            is_compacted_away: false,
-            is_deleted: false,
-            is_conclusive: true,
+            answers: SortedMap::new(),
+            fullest: None,
+            was_deleted: false,
         }
     }
 
-    pub(super) fn awaits(&self, completion: &Completion) -> bool {
-        self.request == Some(completion.id)
-    }
-
-    pub(super) fn on_response(&mut self, Completion { id, result, .. }: Completion) {
-        if self.request.take_if(|it| *it == id).is_some() {
-            let response = result.ok().and_then(|it| it.decode::<FetchRequest>().ok());
-            let data = response.and_then(|mut it| it.responses.pop()?.partitions.pop());
-            let error_code = ErrorCode::NETWORK_EXCEPTION;
-            self.response =
-                Some(data.unwrap_or(PartitionData { error_code, ..Default::default() }));
+    /// Returns a response that it has not asked for.
+    pub(super) fn on_response(&mut self, completion: Completion) -> Option<Completion> {
+        if self.request.take_if(|it| *it == completion.id).is_none() {
+            return Some(completion);
         }
+        let response = completion.result.ok().and_then(|it| it.decode::<FetchRequest>().ok());
+        let data = response.and_then(|mut it| it.responses.pop()?.partitions.pop());
+        let error_code = ErrorCode::NETWORK_EXCEPTION;
+        self.response = Some(data.unwrap_or(PartitionData { error_code, ..Default::default() }));
+        None
     }
 
     /// `None` while a request is in flight.
@@ -111,73 +130,100 @@ impl Inquiry {
         log: &ManagedLog,
         state: &metadata::Partition,
     ) -> Option<Outcome> {
-        while let Some(&replica) = self.replicas.last() {
-            let are_in_sync = state.isr.contains(&replica) && state.isr.contains(&cx.setup.node);
-            let copy = match self.response.take() {
+        while let Some(&replica) = self.unasked.last() {
+            let is_in_sync = state.isr.contains(&replica);
+            let reply = match self.response.take() {
                 Some(data) => {
-                    self.is_deleted |= data.error_code != ErrorCode::REPLICA_NOT_AVAILABLE
+                    self.was_deleted |= data.error_code != ErrorCode::REPLICA_NOT_AVAILABLE
                         && data.log_start_offset > self.wanted.start.0;
-                    self.judge(log, data, are_in_sync)
+                    self.judge(log, data, is_in_sync && state.isr.contains(&cx.setup.node))
                 }
                 None if self.request.is_some() => return None,
-                None if self.best.is_some() && !state.isr.contains(&replica) => break,
-                None if is_unfenced(cx, replica) => Err(self.question),
-                None => Ok(ReplicaCopy::Unknown),
+                // A stale replica is asked only if the in-sync ones cannot decide.
+                None if !is_in_sync && self.verdict(cx, log, state).is_copy() => break,
+                None if is_unfenced(cx, replica) => Reply::AskAgain(self.question),
+                None => Reply::Copy(ReplicaCopy::Unknown),
             };
-            let until = match copy {
-                Ok(ReplicaCopy::Valid(it)) if it.has_gap(self.wanted.start) => {
-                    self.compare(replica, it)
+            match reply {
+                Reply::Copy(copy) => {
+                    let answer = self.take_copy(replica, copy);
+                    self.answers.insert(replica, answer);
+                    self.question = Question::Records;
+                    self.unasked.pop();
+                    if answer == Answer::Contiguous {
+                        break;
+                    }
                 }
-                Ok(ReplicaCopy::Valid(batches)) => return Some(Outcome::Found(replica, batches)),
-                Ok(ReplicaCopy::AbsentUntil(offset)) => offset,
-                Ok(ReplicaCopy::Unusable) => self.wanted.start,
-                Ok(ReplicaCopy::Unknown) => {
-                    self.is_conclusive = false;
-                    self.wanted.start
-                }
-                Err(question) => {
+                Reply::AskAgain(question) => {
                     self.question = question;
                     let fetch = self.fetch(log, state);
                     self.request =
                         Some(client.send(cx, Channel::Repair, replica, fetch, FETCH_TIMEOUT));
                     return None;
                 }
-            };
-            (self.absent_until, self.question) = (self.absent_until.min(until), Question::Records);
-            self.replicas.pop();
-        }
-        Some(match self.best.take() {
-            Some((replica, batches)) => Outcome::Found(replica, batches),
-            None if self.absent_until <= self.wanted.start => Outcome::Unavailable,
-            None if self.is_compacted_away => {
-                Outcome::Compacted(CopiedBatches::none_until(self.absent_until))
             }
-            None => Outcome::AbsentUntil(self.absent_until),
-        })
+        }
+        Some(self.conclude(cx, log, state))
     }
 
-    /// Takes a copy with a gap. Returns the offset below which the replica has nothing.
-    fn compare(&mut self, replica: NodeId, copy: CopiedBatches) -> Offset {
-        if let Some(end) = copy.empty_until() {
-            self.is_compacted_away = true;
-            return end;
+    /// Keeps the copy if it is the fullest so far.
+    fn take_copy(&mut self, replica: NodeId, copy: ReplicaCopy) -> Answer {
+        let batches = match copy {
+            ReplicaCopy::Valid(batches) => batches,
+            ReplicaCopy::AbsentUntil(offset) if offset > self.wanted.start => {
+                return Answer::AbsentUntil(offset);
+            }
+            ReplicaCopy::AbsentUntil(_) | ReplicaCopy::Unknown => return Answer::Unknown,
+            ReplicaCopy::Unusable => return Answer::Unusable,
+        };
+        let answer = match (batches.is_empty(), batches.has_gap(self.wanted.start)) {
+            (true, _) => Answer::EmptyUntil(batches.end()),
+            (false, true) => Answer::WithGaps,
+            (false, false) => Answer::Contiguous,
+        };
+        let is_fuller = |(_, best): &(_, CopiedBatches)| {
+            best.is_empty() && !batches.is_empty() || batches.is_fuller_than(best)
+        };
+        if answer == Answer::Contiguous || self.fullest.as_ref().is_none_or(is_fuller) {
+            self.fullest = Some((replica, batches));
         }
-        if self.best.as_ref().is_none_or(|(_, best)| copy.is_fuller_than(best)) {
-            self.best = Some((replica, copy));
-        }
-        self.wanted.start
+        answer
     }
 
-    /// What a response proves, or the next question for the same replica.
-    fn judge(
-        &self,
+    /// A replica that was added meanwhile counts as one that has not answered.
+    fn verdict(&self, cx: &Context<'_>, log: &ManagedLog, state: &metadata::Partition) -> Verdict {
+        let replicas = if self.only.is_some() { self.only.as_slice() } else { &state.replicas };
+        let witnesses = replicas.iter().filter(|id| **id != cx.setup.node).map(|id| Witness {
+            is_in_sync: state.isr.contains(id),
+            answer: self.answers.get(id).copied().unwrap_or(Answer::Unknown),
+        });
+        verdict::decide(&Vec::from_iter(witnesses), self.wanted.end, log.is_compacted())
+    }
+
+    fn conclude(
+        &mut self,
+        cx: &Context<'_>,
         log: &ManagedLog,
-        data: PartitionData,
-        are_in_sync: bool,
-    ) -> Result<ReplicaCopy, Question> {
-        let absent = ReplicaCopy::AbsentUntil(self.wanted.end);
-        Ok(match (self.question, data.error_code, data.records) {
-            (Question::Records, ErrorCode::NONE, Some(Records::Bytes(it))) if !it.is_empty() => {
+        state: &metadata::Partition,
+    ) -> Outcome {
+        match (self.verdict(cx, log, state), self.fullest.take()) {
+            (Verdict::TakeFullest, Some((source, batches))) => Outcome::Found { source, batches },
+            (Verdict::EmptyUntil(end), Some((source, _))) => {
+                Outcome::Found { source, batches: CopiedBatches::none_until(end) }
+            }
+            (Verdict::AbsentUntil(until), None) => {
+                let replicas = self.answers.keys().copied().collect();
+                Outcome::Absent(Absence { until, replicas, was_deleted: self.was_deleted })
+            }
+            (Verdict::NoIntactCopy, _) => Outcome::NoIntactCopy,
+            _ => Outcome::Undecided,
+        }
+    }
+
+    fn judge(&self, log: &ManagedLog, data: PartitionData, are_in_sync: bool) -> Reply {
+        use ErrorCode as Error;
+        Reply::Copy(match (self.question, data.error_code, data.records) {
+            (Question::Records, Error::NONE, Some(Records::Bytes(it))) if !it.is_empty() => {
                 let mut copy = log.validate_copy(&self.wanted, it, are_in_sync);
                 if let ReplicaCopy::Valid(batches) = &mut copy {
                     let aborted = data.aborted_transactions.iter().flatten();
@@ -187,29 +233,29 @@ impl Inquiry {
                 }
                 copy
             }
-            (Question::Records, ErrorCode::NONE, _) => {
-                // A read from remote storage is empty until its download ends.
-                let is_gap = data.last_stable_offset >= self.wanted.end.0 && !log.is_tiered();
-                return if is_gap { Ok(absent) } else { Err(Question::LogEnd) };
+            // A read from remote storage is empty until its download ends.
+            (Question::Records, Error::NONE, _)
+                if data.last_stable_offset >= self.wanted.end.0 && !log.is_tiered() =>
+            {
+                log.validate_absence(&self.wanted)
             }
-            (Question::Records, ErrorCode::OFFSET_OUT_OF_RANGE, _)
+            (Question::Records, Error::NONE, _) => return Reply::AskAgain(Question::LogEnd),
+            (Question::Records, Error::OFFSET_OUT_OF_RANGE, _)
                 if data.log_start_offset <= self.wanted.start.0 =>
             {
-                Err(Question::LogStart)?
+                return Reply::AskAgain(Question::LogStart);
             }
             // With the second error, the field has the end of the replica's own gap.
-            (
-                Question::Records,
-                ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::REPLICA_NOT_AVAILABLE,
-                _,
-            )
-            | (Question::LogStart, ErrorCode::NONE, _) => {
+            (Question::Records, Error::OFFSET_OUT_OF_RANGE | Error::REPLICA_NOT_AVAILABLE, _)
+            | (Question::LogStart, Error::NONE, _) => {
                 ReplicaCopy::AbsentUntil(Offset(data.log_start_offset))
             }
             // It is still catching up, and may have the middle of the range.
-            (Question::LogStart, ErrorCode::OFFSET_NOT_AVAILABLE, _) => ReplicaCopy::Unknown,
-            (_, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_NOT_AVAILABLE, _) => absent,
-            (_, ErrorCode::CORRUPT_MESSAGE, _) => ReplicaCopy::Unusable,
+            (Question::LogStart, Error::OFFSET_NOT_AVAILABLE, _) => ReplicaCopy::Unknown,
+            (_, Error::OFFSET_OUT_OF_RANGE | Error::OFFSET_NOT_AVAILABLE, _) => {
+                ReplicaCopy::AbsentUntil(self.wanted.end)
+            }
+            (_, Error::CORRUPT_MESSAGE, _) => ReplicaCopy::Unusable,
             _ => ReplicaCopy::Unknown,
         })
     }

@@ -1,15 +1,19 @@
 //! Finds damage in a shard's logs, and repairs it from other replicas (decision 0083).
 //!
-//! Every trigger makes a check due in the log, and only `checker` turns that into damage.
-//! `repairer` replaces the damaged segments with what `inquiry` fetches, and `succession` moves the
-//! leadership meanwhile. The logs hold the state that must survive a move to another shard.
+//! Every trigger makes a check due in the log, and only `checker` turns that into damage. A gap
+//! that needs another replica's evidence goes to `gap_prober`. `repairer` replaces the damaged
+//! segments with what `inquiry` fetches and `verdict` accepts, and `succession` moves the leadership
+//! meanwhile. The logs hold the state that must survive a move to another shard.
 
 mod checker;
+mod gap_prober;
 mod inquiry;
 mod repairer;
 mod succession;
+mod tombstones;
+mod verdict;
 
-use base::{Duration, Instant, LogRateLimiter, NodeId, Random, Token};
+use base::{Duration, Instant, LogRateLimiter, NodeId, Random, SortedMap, Token};
 use bytes::Bytes;
 use io_api::IoResult;
 use protocol::DescribeProducersRequest;
@@ -23,6 +27,7 @@ use crate::logs::{LogManager, LogSet};
 use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
 use checker::Checker;
+use gap_prober::GapProber;
 use repairer::Repairer;
 pub use succession::Succession;
 
@@ -36,6 +41,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(16);
 #[derive(Debug)]
 pub struct Repairs {
     checker: Checker,
+    gaps: GapProber,
     repairer: Repairer,
     pub succession: Succession,
     reports: LogRateLimiter<PartitionKey>,
@@ -44,8 +50,9 @@ pub struct Repairs {
 impl Repairs {
     pub fn new(setup: &Setup, random: Random) -> Self {
         Self {
+            gaps: GapProber::default(),
+            repairer: Repairer::new(random.fork("repairs")),
             checker: Checker::new(setup, random),
-            repairer: Repairer::default(),
             succession: Succession::default(),
             reports: LogRateLimiter::new(1, REPORT_INTERVAL),
         }
@@ -59,7 +66,12 @@ impl Repairs {
         }
         if log.has_damaged_segments() {
             self.repairer.add(now, key);
+        }
+        if log.has_proven_damage() {
             self.succession.add(now, key);
+        }
+        if log.doubtful_gap(0).is_some() {
+            self.gaps.add(now, key);
         }
     }
 
@@ -101,12 +113,14 @@ impl Repairs {
         is_active: bool,
     ) {
         while let Some(completion) = client.poll(Channel::Repair) {
-            if let Some(completion) = self.succession.on_response(completion) {
+            let unclaimed = self.succession.on_response(completion);
+            if let Some(completion) = unclaimed.and_then(|it| self.gaps.on_response(it)) {
                 self.repairer.on_response(completion);
             }
         }
         if is_active {
             self.checker.advance(cx, replicas.log_manager_mut().logs_mut());
+            self.gaps.advance(cx, client, replicas.log_manager_mut());
             self.succession.advance(cx, client, replicas.log_manager_mut());
             self.repairer.advance(cx, client, replicas.log_manager_mut());
         }
@@ -115,9 +129,32 @@ impl Repairs {
     pub fn next_timer(&self) -> Option<Instant> {
         Instant::earliest([
             self.checker.next_timer(),
+            self.gaps.next_timer(),
             self.repairer.next_timer(),
             self.succession.next_timer(),
         ])
+    }
+}
+
+/// The next attempt for one log.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    due_at: Instant,
+    /// How many attempts in a row have failed.
+    failures: u32,
+}
+
+impl Retry {
+    fn first(now: Instant) -> Self {
+        Self { due_at: now, failures: 0 }
+    }
+
+    fn after_failure(self, now: Instant) -> Self {
+        Self { due_at: now + backoff(self.failures), failures: self.failures.wrapping_add(1) }
+    }
+
+    fn earliest(logs: &SortedMap<PartitionKey, Self>) -> Option<(PartitionKey, Self)> {
+        logs.iter().map(|(key, retry)| (*key, *retry)).min_by_key(|(_, retry)| retry.due_at)
     }
 }
 

@@ -1,16 +1,27 @@
 //! Repairs the damaged logs of a shard, one segment at a time.
+//!
+//! | Stage | Waits for | Next |
+//! |---|---|---|
+//! | `Probing` | the first batches of the damage, so that no segment is rewritten in vain | `Starting` |
+//! | `Starting` | a roll, or the end of a compaction | `Writing` |
+//! | `Writing` | the log, which copies its own batches or installs the new segment | `Fetching` |
+//! | `Fetching` | the batches that the log lacks | `Scanning`, `Filtering`, `Writing` or `Stalled` |
+//! | `Scanning` | the tombstones of a replica that has not supplied batches yet | `Writing` |
+//! | `Filtering` | the removal of the records that those supersede | `Writing` |
+//! | `Stalled` | a backoff, because no replica has supplied the batches | `Fetching` |
 
 use std::ops::Range;
 
-use base::{Duration, Instant, Loan, NodeId, Offset, SortedMap, Token};
-use commitlog::CopiedBatches;
+use base::{Duration, Instant, Loan, NodeId, Offset, Random, SortedMap, Token};
+use commitlog::{CopiedBatches, DeletedKeys, KeyPass};
 use shard_messages::PartitionKey;
 
-use super::inquiry::{Inquiry, Outcome};
-use super::{backoff, find, is_unfenced};
+use super::inquiry::{Absence, Inquiry, Outcome};
+use super::tombstones::{ScanProgress, TombstoneScan};
+use super::{Retry, backoff, find, is_unfenced};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
-use crate::logs::LogManager;
+use crate::logs::{LogManager, ManagedLog};
 
 /// After this many failed attempts in a row, the log stops waiting for its repair.
 const FAILURES_MAX: u32 = 4;
@@ -23,41 +34,69 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an attempt waits for a roll or for the end of a compaction.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Repairer {
-    /// For each damaged log, when its next attempt is due, and how many in a row have failed.
-    damaged: SortedMap<PartitionKey, (Instant, u32)>,
+    damaged: SortedMap<PartitionKey, Retry>,
     running: Option<(Attempt, Stage)>,
     wake_at: Option<Instant>,
     /// When all replicas that are held back may fetch.
     release_at: Option<Instant>,
+    random: Random,
 }
 
 #[derive(Debug)]
 struct Attempt {
     key: PartitionKey,
-    failures: u32,
+    retry: Retry,
     damage: Range<Offset>,
     started_at: Instant,
     /// The replica that has supplied the latest batches.
     source: NodeId,
-    /// When the rewrite has started, and when it has last advanced.
-    written: Option<Range<Instant>>,
-    /// Whether the last inquiry has shown that no replica has an intact copy.
-    is_hopeless: bool,
+    rewrite: Option<Rewrite>,
+    /// For a compacted topic, the tombstones of the replicas in `scanned`.
+    deleted_keys: Option<DeletedKeys>,
+    scanned: Vec<NodeId>,
+    hash_seed: u64,
+    obstacle: Option<Obstacle>,
     _permit: Loan,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Rewrite {
+    started_at: Instant,
+    advanced_at: Instant,
+}
+
+/// Why the last step of an attempt has failed, if that is more than a missing answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    NoIntactCopy,
+    NoSpace,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// Finds out whether a rewrite can succeed.
     Probing(Inquiry),
     Starting(Option<CopiedBatches>),
-    /// The log copies its own batches, or installs the new segment.
     Writing,
     Fetching(Inquiry),
-    /// No replica has supplied the next batches. They are requested again at this time.
-    Stalled(Instant),
+    Scanning(Box<TombstoneScan>),
+    /// The log must still want the same offsets when the pass is complete.
+    Filtering(Range<Offset>, Box<KeyPass>),
+    Stalled {
+        until: Instant,
+    },
+}
+
+/// What has happened to records that no replica has.
+#[derive(Clone, Copy, Debug)]
+enum GiveUp {
+    /// They are corrupt here, and stay because they are the only copy.
+    KeptCorrupt,
+    /// Readers skip them from now on.
+    Done,
+    /// Only a rewrite of their segment can make readers skip them.
+    NeedsRewrite,
 }
 
 /// What one step of an attempt works with.
@@ -67,12 +106,18 @@ struct Step<'a, 'b> {
     storage: &'a mut LogManager,
     token: Token,
     state: &'a metadata::Partition,
+    /// Whether the step has left work for the next turn.
+    has_work: bool,
 }
 
 impl Repairer {
+    pub(super) fn new(random: Random) -> Self {
+        Self { damaged: SortedMap::new(), running: None, wake_at: None, release_at: None, random }
+    }
+
     pub(super) fn add(&mut self, now: Instant, key: PartitionKey) {
         if !self.damaged.contains_key(&key) {
-            self.damaged.insert(key, (now, 0));
+            self.damaged.insert(key, Retry::first(now));
             self.wake_at = Some(now);
             self.release_at.get_or_insert(now + HOLD_MAX);
         }
@@ -83,8 +128,10 @@ impl Repairer {
     }
 
     pub(super) fn on_response(&mut self, completion: Completion) {
-        if let Some((_, Stage::Probing(it) | Stage::Fetching(it))) = &mut self.running {
-            it.on_response(completion);
+        match &mut self.running {
+            Some((_, Stage::Probing(it) | Stage::Fetching(it))) => _ = it.on_response(completion),
+            Some((_, Stage::Scanning(scan))) => scan.on_response(completion),
+            _ => {}
         }
     }
 
@@ -97,11 +144,9 @@ impl Repairer {
         let now = cx.now.mono;
         if self.release_at.take_if(|at| *at <= now).is_some() {
             for key in self.damaged.keys() {
-                storage
-                    .logs()
-                    .find(*key)
-                    .into_iter()
-                    .for_each(|token| storage.allow_fetching(token));
+                if let Some(token) = storage.logs().find(*key) {
+                    storage.allow_fetching(token);
+                }
             }
         }
         if self.running.is_none() && self.wake_at.is_some_and(|at| at <= now) {
@@ -110,18 +155,21 @@ impl Repairer {
         let Some((mut attempt, stage)) = self.running.take() else { return };
         self.wake_at = Some(now + POLL_INTERVAL);
         let Some((token, state)) = find(cx, storage, attempt.key) else { return };
-        let mut step = Step { cx, client, storage, token, state };
+        let mut step = Step { cx, client, storage, token, state, has_work: false };
         match step.advance(&mut attempt, stage) {
             Some(stage) => self.running = Some((attempt, stage)),
             None => _ = self.damaged.insert(attempt.key, step.finish(&attempt)),
+        }
+        if step.has_work {
+            self.wake_at = Some(now);
         }
     }
 
     fn next_attempt(&mut self, cx: &Context<'_>, storage: &LogManager) -> Option<(Attempt, Stage)> {
         let now = cx.now.mono;
-        let next = self.damaged.iter().map(|(key, it)| (*it, *key)).min();
-        self.wake_at = next.map(|((at, _), _)| at);
-        let ((_, failures), key) = next.filter(|((at, _), _)| *at <= now)?;
+        let next = Retry::earliest(&self.damaged);
+        self.wake_at = next.map(|(_, retry)| retry.due_at);
+        let (key, retry) = next.filter(|(_, retry)| retry.due_at <= now)?;
         let found = find(cx, storage, key).map(|(token, state)| (&storage.logs()[token], state));
         let Some((log, state)) = found.filter(|(log, _)| log.has_damaged_segments()) else {
             self.damaged.remove(&key);
@@ -131,159 +179,283 @@ impl Repairer {
             self.wake_at = Some(now + backoff(0));
             return None;
         };
-        self.damaged.insert(key, (now + backoff(0), failures.wrapping_add(1)));
-        let damage = log.damaged_range(failures as usize)?;
+        // This applies if the attempt cannot start, or if its log leaves the shard.
+        self.damaged.insert(key, Retry { due_at: now + backoff(0), ..retry.after_failure(now) });
+        // Each failure selects the next damaged segment, so that none blocks the others.
+        let damage = log.damaged_range(retry.failures as usize)?;
         let stage = match log.may_repair_alone(damage.start) {
             true => Stage::Starting(None),
-            false => {
-                Stage::Probing(Inquiry::new(damage.clone(), state, cx.setup.node, state.leader))
-            }
+            false => Stage::Probing(Inquiry::new(cx, damage.clone(), state, state.leader)),
         };
-        Some((
-            Attempt {
-                key,
-                failures,
-                damage,
-                started_at: now,
-                source: state.leader,
-                written: None,
-                is_hopeless: false,
-                _permit,
-            },
-            stage,
-        ))
+        let attempt = Attempt {
+            key,
+            retry,
+            damage,
+            started_at: now,
+            source: state.leader,
+            rewrite: None,
+            deleted_keys: None,
+            scanned: Vec::new(),
+            hash_seed: self.random.next_u64(),
+            obstacle: None,
+            _permit,
+        };
+        Some((attempt, stage))
     }
 }
 
+impl Attempt {
+    fn on_progress(&mut self, now: Instant) {
+        self.rewrite.get_or_insert(Rewrite { started_at: now, advanced_at: now }).advanced_at = now;
+    }
+}
+
+/// Each function returns the next stage, or `None` at the end of the attempt.
 impl Step<'_, '_> {
-    /// Returns the next stage, or `None` at the end of the attempt.
     fn advance(&mut self, attempt: &mut Attempt, stage: Stage) -> Option<Stage> {
-        let (logs, now) = (self.storage.logs(), self.cx.now.mono);
-        let log = Some(&logs[self.token]).filter(|it| it.is_open() && !it.is_loading())?;
+        let (log, now) = (self.log(), self.cx.now.mono);
+        if !log.is_open() || log.is_loading() {
+            return None;
+        }
+        let wanted = log.wanted_range();
         match stage {
-            Stage::Probing(mut inquiry) => match self.ask(attempt, &mut inquiry) {
-                None => Some(Stage::Probing(inquiry)),
-                Some(Outcome::Found(_, batches) | Outcome::Compacted(batches)) => {
-                    Some(Stage::Starting(Some(batches)))
+            Stage::Probing(inquiry) => self.probe(attempt, inquiry),
+            Stage::Starting(first) => self.start(attempt, first),
+            Stage::Stalled { until } if now < until => Some(stage),
+            Stage::Writing | Stage::Stalled { .. } => match wanted {
+                Some(wanted) => {
+                    self.fetch(attempt, Inquiry::new(self.cx, wanted, self.state, attempt.source))
                 }
-                Some(Outcome::AbsentUntil(end)) => {
-                    (!self.give_up(&inquiry, end)?).then_some(Stage::Starting(None))
-                }
-                Some(Outcome::Unavailable) => None,
-            },
-            Stage::Starting(_) if logs.space(log.directory()).is_full() => None,
-            Stage::Starting(_) if now > attempt.started_at + START_TIMEOUT => None,
-            Stage::Starting(_) if !log.has_damaged_segments() => None,
-            Stage::Starting(first) => {
-                let start = (attempt.damage.start, first.as_ref());
-                let has_started = self.storage.start_repair(self.cx, self.token, start);
-                attempt.written = has_started.then_some(now..now);
-                Some(if has_started { Stage::Writing } else { Stage::Starting(first) })
-            }
-            Stage::Stalled(at) if now < at => Some(stage),
-            Stage::Writing | Stage::Stalled(_) => match log.wanted_range() {
                 None => {
-                    attempt.written.get_or_insert(now..now).end = now;
+                    attempt.on_progress(now);
                     log.is_repairing().then_some(Stage::Writing)
                 }
-                Some(wanted) => {
-                    let inquiry =
-                        Inquiry::new(wanted, self.state, self.cx.setup.node, attempt.source);
-                    self.advance(attempt, Stage::Fetching(inquiry))
-                }
             },
-            Stage::Fetching(it) if log.wanted_range().as_ref() != Some(&it.wanted) => {
-                Some(Stage::Writing)
+            Stage::Fetching(it) if wanted.as_ref() == Some(&it.wanted) => self.fetch(attempt, it),
+            Stage::Scanning(scan) if wanted.is_some() => self.scan(attempt, scan),
+            Stage::Filtering(range, pass) if wanted.as_ref() == Some(&range) => {
+                Some(self.filter(attempt, range, pass))
             }
-            Stage::Fetching(mut inquiry) => match self.ask(attempt, &mut inquiry) {
-                None => Some(Stage::Fetching(inquiry)),
-                Some(Outcome::Found(_, batches) | Outcome::Compacted(batches)) => {
-                    let logs = self.storage.logs_mut();
-                    logs.run(self.cx, self.token, |log, now, effects, events| {
-                        log.supply(now, batches, effects, events);
-                    });
-                    logs.schedule_flush(self.token);
-                    Some(Stage::Writing)
-                }
-                Some(Outcome::AbsentUntil(end)) => {
-                    self.give_up(&inquiry, end).map(|_| Stage::Writing)
-                }
-                Some(Outcome::Unavailable) => self.stall(attempt),
-            },
+            // Retention or a truncation has changed the segment meanwhile.
+            Stage::Fetching(_) | Stage::Scanning(_) | Stage::Filtering(..) => Some(Stage::Writing),
         }
     }
 
-    fn stall(&mut self, attempt: &Attempt) -> Option<Stage> {
-        let (logs, now) = (self.storage.logs_mut(), self.cx.now.mono);
-        if !attempt.is_hopeless && now < attempt.written.as_ref()?.end + STALL_MAX {
-            return Some(Stage::Stalled(now + backoff(0)));
+    fn log(&self) -> &ManagedLog {
+        &self.storage.logs()[self.token]
+    }
+
+    fn probe(&mut self, attempt: &mut Attempt, mut inquiry: Inquiry) -> Option<Stage> {
+        match self.ask(attempt, &mut inquiry) {
+            None => Some(Stage::Probing(inquiry)),
+            Some(Outcome::Found { batches, .. }) => Some(Stage::Starting(Some(batches))),
+            Some(Outcome::Absent(absence)) => match self.give_up(inquiry.wanted.start, &absence) {
+                GiveUp::NeedsRewrite => Some(Stage::Starting(None)),
+                GiveUp::KeptCorrupt | GiveUp::Done => None,
+            },
+            Some(Outcome::NoIntactCopy | Outcome::Undecided) => None,
         }
+    }
+
+    fn start(&mut self, attempt: &mut Attempt, first: Option<CopiedBatches>) -> Option<Stage> {
+        let (log, now) = (self.log(), self.cx.now.mono);
+        if now > attempt.started_at + START_TIMEOUT || !log.has_damaged_segments() {
+            return None;
+        }
+        if self.storage.logs().space(log.directory()).is_full() {
+            attempt.obstacle = Some(Obstacle::NoSpace);
+            return None;
+        }
+        if !self.storage.start_repair(self.cx, self.token, (attempt.damage.start, first.as_ref())) {
+            return Some(Stage::Starting(first));
+        }
+        attempt.on_progress(now);
+        Some(Stage::Writing)
+    }
+
+    fn fetch(&mut self, attempt: &mut Attempt, mut inquiry: Inquiry) -> Option<Stage> {
+        match self.ask(attempt, &mut inquiry) {
+            None => Some(Stage::Fetching(inquiry)),
+            Some(Outcome::Found { batches, .. }) => {
+                Some(self.take(attempt, inquiry.wanted, batches))
+            }
+            Some(Outcome::Absent(absence)) => match self.give_up(inquiry.wanted.start, &absence) {
+                GiveUp::Done | GiveUp::NeedsRewrite => Some(Stage::Writing),
+                GiveUp::KeptCorrupt => None,
+            },
+            Some(Outcome::NoIntactCopy | Outcome::Undecided) => self.stall(attempt),
+        }
+    }
+
+    /// Passes on the batches of `attempt.source`, unless its tombstones are still unknown.
+    fn take(&mut self, attempt: &mut Attempt, wanted: Range<Offset>, copy: CopiedBatches) -> Stage {
+        if !copy.is_empty() && !attempt.scanned.contains(&attempt.source) {
+            let (log, now) = (self.log(), self.cx.now);
+            let offsets = wanted.start..log.last_stable_offset().max(wanted.end);
+            if attempt.deleted_keys.is_none() {
+                attempt.deleted_keys = log.deleted_keys(now, &offsets, attempt.hash_seed);
+            }
+            if attempt.deleted_keys.is_some() {
+                self.has_work = true;
+                let scan = TombstoneScan::new(now.mono, attempt.source, offsets);
+                return Stage::Scanning(Box::new(scan));
+            }
+        }
+        self.filter(attempt, wanted, Box::new(KeyPass::new(copy)))
+    }
+
+    fn scan(&mut self, attempt: &mut Attempt, mut scan: Box<TombstoneScan>) -> Option<Stage> {
+        let (log, keys) = (&self.storage.logs()[self.token], attempt.deleted_keys.as_mut()?);
+        let progress = scan.advance(self.cx, self.client, (log, self.state), keys);
+        let is_incomplete = keys.is_full();
+        match progress {
+            ScanProgress::Waiting => {}
+            ScanProgress::Working => self.has_work = true,
+            ScanProgress::Failed if !self.may_stall(attempt) => return self.stall(attempt),
+            ScanProgress::Failed => scan.pause_until(self.cx.now.mono + backoff(0)),
+            ScanProgress::Complete => {
+                if is_incomplete {
+                    let (partition, source) = (log.partition(), scan.source);
+                    tracing::warn!(
+                        %partition, %source,
+                        "the replica has too many old tombstones; the repair may restore deleted keys"
+                    );
+                }
+                attempt.scanned.push(scan.source);
+                attempt.on_progress(self.cx.now.mono);
+                return Some(Stage::Writing);
+            }
+        }
+        if scan.take_progress() {
+            attempt.on_progress(self.cx.now.mono);
+        }
+        Some(Stage::Scanning(scan))
+    }
+
+    fn filter(
+        &mut self,
+        attempt: &Attempt,
+        wanted: Range<Offset>,
+        mut pass: Box<KeyPass>,
+    ) -> Stage {
+        if attempt.deleted_keys.as_ref().is_some_and(|keys| !keys.remove_from(&mut pass)) {
+            self.has_work = true;
+            return Stage::Filtering(wanted, pass);
+        }
+        let (logs, batches) = (self.storage.logs_mut(), pass.into_batches());
+        assert!(
+            batches.is_empty()
+                || attempt.deleted_keys.is_none()
+                || attempt.scanned.contains(&attempt.source),
+            "a compacted log takes batches only from a replica whose tombstones it has read"
+        );
+        logs.run(self.cx, self.token, |log, now, effects, events| {
+            log.supply(now, batches, effects, events);
+        });
+        logs.schedule_flush(self.token);
+        Stage::Writing
+    }
+
+    fn may_stall(&self, attempt: &Attempt) -> bool {
+        let is_recent = |it: Rewrite| self.cx.now.mono < it.advanced_at + STALL_MAX;
+        attempt.obstacle.is_none() && attempt.rewrite.is_some_and(is_recent)
+    }
+
+    /// Waits for a replica, or else installs the batches so far if that hides no damage.
+    fn stall(&mut self, attempt: &Attempt) -> Option<Stage> {
+        if self.may_stall(attempt) {
+            return Some(Stage::Stalled { until: self.cx.now.mono + backoff(0) });
+        }
+        let logs = self.storage.logs_mut();
         logs.schedule_flush(self.token);
         logs.run(self.cx, self.token, |log, now, effects, events| {
             log.end_repair_early(now, effects, events).then_some(Stage::Writing)
         })
     }
 
+    /// `None` while a request is in flight.
     fn ask(&mut self, attempt: &mut Attempt, inquiry: &mut Inquiry) -> Option<Outcome> {
         let log = &self.storage.logs()[self.token];
         let outcome = inquiry.advance(self.cx, self.client, log, self.state)?;
-        if let Outcome::Found(source, _) = outcome {
-            attempt.source = source;
-        }
-        attempt.is_hopeless = inquiry.is_conclusive
-            && matches!(outcome, Outcome::Unavailable | Outcome::AbsentUntil(_));
+        attempt.obstacle = match &outcome {
+            Outcome::Found { source, batches } => {
+                attempt.source = *source;
+                if !batches.is_empty() && log.is_doubtful(inquiry.wanted.start) {
+                    self.storage.logs_mut()[self.token].confirm_gap(inquiry.wanted.start);
+                    self.storage.logs_mut().request_care(self.token);
+                }
+                None
+            }
+            Outcome::Absent(_) | Outcome::NoIntactCopy => Some(Obstacle::NoIntactCopy),
+            Outcome::Undecided => None,
+        };
         Some(outcome)
     }
 
-    /// `None` for corrupt records, which are kept because they are the only copy. Otherwise see
-    /// [`commitlog::Log::give_up`].
-    fn give_up(&mut self, inquiry: &Inquiry, to: Offset) -> Option<bool> {
-        let (logs, from) = (self.storage.logs_mut(), inquiry.wanted.start);
-        logs[self.token].missing_until(from)?;
+    fn give_up(&mut self, from: Offset, absence: &Absence) -> GiveUp {
+        let (node, to) = (self.cx.setup.node, absence.until);
+        assert!(
+            self.state.replicas.iter().all(|id| *id == node || absence.replicas.contains(id)),
+            "records are given up only after every replica has answered"
+        );
+        if self.log().missing_until(from).is_none() {
+            return GiveUp::KeptCorrupt;
+        }
+        let is_doubtful = self.log().is_doubtful(from);
+        let logs = self.storage.logs_mut();
         logs.schedule_flush(self.token);
-        let is_done = logs.run(self.cx, self.token, |log, now, effects, events| {
+        if !logs.run(self.cx, self.token, |log, now, effects, events| {
             log.give_up(now, from..to, effects, events)
-        });
-        if is_done && !inquiry.is_deleted {
-            let partition = logs[self.token].partition();
+        }) {
+            return GiveUp::NeedsRewrite;
+        }
+        let partition = logs[self.token].partition();
+        if is_doubtful {
+            tracing::warn!(%partition, %from, %to, "all replicas have this gap; readers skip it");
+        } else if !absence.was_deleted {
             tracing::error!(%partition, %from, %to, "no replica has these records");
             logs.count_lost(to.0.abs_diff(from.0));
         }
-        Some(is_done)
+        GiveUp::Done
     }
 
-    /// Returns the time of the next attempt, and the failures so far.
-    fn finish(&mut self, attempt: &Attempt) -> (Instant, u32) {
-        let &Attempt { failures, ref damage, ref written, .. } = attempt;
-        let (logs, now) = (self.storage.logs_mut(), self.cx.now.mono);
-        logs.request_care(self.token);
-        let log = &logs[self.token];
+    /// Ends the attempt, and returns the next one.
+    fn finish(&mut self, attempt: &Attempt) -> Retry {
+        let (failures, now) = (attempt.retry.failures, self.cx.now.mono);
+        self.storage.logs_mut().request_care(self.token);
+        let (log, damage) = (self.log(), &attempt.damage);
         if !log.is_repairing() && log.damaged_range(failures as usize).as_ref() != Some(damage) {
-            return (now, 0);
+            return Retry::first(now);
         }
-        let absent = self.state.replicas.iter().find(|id| !is_unfenced(self.cx, **id));
-        if failures >= FAILURES_MAX && failures.is_power_of_two() {
-            let (partition, from, to) = (log.partition(), damage.start, damage.end);
-            let cause = match absent {
-                _ if logs.space(log.directory()).is_full() => {
-                    "the log directory is full".to_owned()
-                }
-                Some(id) => format!("broker {id} is down"),
-                None if attempt.is_hopeless => "no replica has an intact copy".to_owned(),
-                None => "another replica does not serve these records".to_owned(),
-            };
-            tracing::warn!(%partition, %from, %to, "cannot repair the log yet: {cause}");
+        let has_failed = failures >= FAILURES_MAX;
+        if has_failed && failures.is_power_of_two() {
+            self.report_failure(attempt);
         }
-        let is_lasting = failures >= FAILURES_MAX && attempt.is_hopeless;
-        logs.run(self.cx, self.token, |log, _, effects, _| {
+        let is_lasting = has_failed && attempt.obstacle.is_some();
+        self.storage.logs_mut().run(self.cx, self.token, |log, _, effects, _| {
             log.postpone_repair(damage.start, is_lasting, effects);
         });
-        if failures >= FAILURES_MAX {
+        if has_failed {
             self.storage.allow_fetching(self.token);
         }
         // Rewrites that keep failing must not keep the disk busy.
-        let wasted = written.as_ref().map_or(Duration::ZERO, |it| it.end.since(it.start));
-        let pause = backoff(failures).max(wasted.saturating_mul(failures).min(REWRITE_BACKOFF_MAX));
-        (now + pause, failures.wrapping_add(1))
+        let wasted =
+            attempt.rewrite.map_or(Duration::ZERO, |it| it.advanced_at.since(it.started_at));
+        let retry = attempt.retry.after_failure(now);
+        let paused_until = now + wasted.saturating_mul(failures).min(REWRITE_BACKOFF_MAX);
+        Retry { due_at: retry.due_at.max(paused_until), ..retry }
+    }
+
+    fn report_failure(&self, attempt: &Attempt) {
+        let absent = self.state.replicas.iter().find(|id| !is_unfenced(self.cx, **id));
+        let cause = match (attempt.obstacle, absent) {
+            (Some(Obstacle::NoSpace), _) => "the log directory has too little space".to_owned(),
+            (_, Some(id)) => format!("broker {id} is down"),
+            (Some(Obstacle::NoIntactCopy), None) => "no replica has an intact copy".to_owned(),
+            (None, None) => "another replica does not serve these records".to_owned(),
+        };
+        let (partition, from, to) =
+            (self.log().partition(), attempt.damage.start, attempt.damage.end);
+        tracing::warn!(%partition, %from, %to, "cannot repair the log yet: {cause}");
     }
 }

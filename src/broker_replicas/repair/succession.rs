@@ -74,10 +74,9 @@ impl Succession {
     /// Returns a response that it has not asked for.
     pub(super) fn on_response(&mut self, completion: Completion) -> Option<Completion> {
         match &mut self.inquiry {
-            Some((_, inquiry)) if inquiry.awaits(&completion) => inquiry.on_response(completion),
-            _ => return Some(completion),
+            Some((_, inquiry)) => inquiry.on_response(completion),
+            None => Some(completion),
         }
-        None
     }
 
     pub(super) fn advance(
@@ -94,15 +93,15 @@ impl Succession {
         let Some(log) = Some(&storage.logs()[token]).filter(|it| it.is_open()) else { return };
         match inquiry.advance(cx, client, log, state) {
             None => self.inquiry = Some((key, inquiry)),
-            Some(Outcome::Found(source, _)) => self.hand_over(cx, key, state, source),
-            Some(outcome) => {
-                // Followers cannot copy a batch that was damaged before its commit. Another leader
-                // continues without it.
-                let is_needless = inquiry.wanted.start >= log.high_watermark()
-                    || matches!(outcome, Outcome::Compacted(_));
-                let other = best_successor(cx, state).filter(|_| is_needless);
-                other.into_iter().for_each(|other| self.hand_over(cx, key, state, other));
+            Some(Outcome::Found { source, .. }) => self.hand_over(cx, key, state, source),
+            // Followers cannot copy a batch that was damaged before its commit. Another leader
+            // continues without it.
+            Some(_) if inquiry.wanted.start >= log.high_watermark() => {
+                if let Some(successor) = best_successor(cx, state) {
+                    self.hand_over(cx, key, state, successor);
+                }
             }
+            Some(_) => {}
         }
     }
 
@@ -118,7 +117,7 @@ impl Succession {
                 let next_at = (state.leader == node).then_some(now);
                 *search = Search { epoch: state.leader_epoch, attempts: 0, next_at };
             }
-            storage.logs()[token].has_damaged_segments()
+            storage.logs()[token].has_proven_damage()
         });
         let next = self.damaged.iter().filter_map(|(key, it)| Some((it.next_at?, *key))).min();
         self.wake_at = next.map(|(at, _)| at);
@@ -128,7 +127,7 @@ impl Succession {
         (search.next_at, search.attempts) = (Some(now + backoff(turn)), turn.wrapping_add(1));
         let damage = storage.logs()[token].damaged_range(turn as usize)?;
         let successor = best_successor(cx, state)?;
-        Some((key, Inquiry::new(damage, state, node, successor)))
+        Some((key, Inquiry::new(cx, damage, state, successor)))
     }
 
     fn hand_over(
@@ -142,6 +141,7 @@ impl Succession {
             && state.isr.contains(&successor)
             && self.handovers.allow(cx.now.mono, key).is_some()
         {
+            assert_ne!(successor, cx.setup.node, "a damaged leader hands over to another replica");
             let unchanged = IsrChange {
                 leader_epoch: state.leader_epoch,
                 partition_epoch: state.partition_epoch,

@@ -60,6 +60,10 @@ impl TieringHost for ShardHost<'_> {
         self.logs.get(key_of(key)).is_some_and(|replica| replica.log.copy_lag().1 > 0)
     }
 
+    fn set_uncopied_from(&mut self, key: Key, offset: Option<Offset>) {
+        self.logs.set_uncopied_from(key_of(key), offset);
+    }
+
     fn set_highest_remote_offset(&mut self, key: Key, offset: Option<Offset>) {
         self.logs.set_highest_remote_offset(key_of(key), offset);
     }

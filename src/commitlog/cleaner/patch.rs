@@ -17,7 +17,7 @@ use crate::index;
 const READ_BYTES: u32 = 256 << 10;
 /// A larger batch is taken from another replica, because its length may be the damage.
 const BATCH_BYTES_MAX: usize = 16 << 20;
-/// A restart does not find the rest of a gap in a compacted log, so that is restored in one piece.
+/// Each piece of a compacted log costs a read of the rest of the log, so there are few.
 const COMPACTED_PIECE_BYTES: u32 = 1 << 30;
 
 /// Valid batches from another replica. [`crate::Log::validate_copy`] returns them.
@@ -36,9 +36,19 @@ impl CopiedBatches {
         Self { batches: Vec::new(), end, aborted: Vec::new() }
     }
 
-    /// The offset up to which the replica has nothing, if there is no batch at all.
-    pub fn empty_until(&self) -> Option<Offset> {
-        self.batches.is_empty().then_some(self.end)
+    /// Whether there is no batch at all.
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// The offset from which the replica has to be asked again.
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// The size of the batches.
+    pub fn bytes(&self) -> usize {
+        self.batches.iter().map(|it| it.bytes.len()).sum()
     }
 
     /// Whether an offset from `start` on has no batch. That is either compaction or a loss.
@@ -129,7 +139,7 @@ impl Patch {
 
     /// Completes the output with the batches so far, or returns false if that would hide damage.
     pub(crate) fn end_early(&mut self) -> bool {
-        let may_end = self.is_file_gone && !self.is_compacted && self.output.bytes() > 0;
+        let may_end = self.is_file_gone && self.output.bytes() > 0;
         if may_end {
             self.source = Source::NextRound;
         }
@@ -194,10 +204,7 @@ impl Patch {
     ) {
         for stored in &batches {
             let header = stored.batch.header();
-            let open = aborted.iter().position(|(producer, first)| {
-                *producer == header.producer_id && *first <= header.last_offset()
-            });
-            match open.filter(|_| header.is_transactional()) {
+            match open_abort(&aborted, header) {
                 open if header.is_control() => {
                     let listed = open.map(|at| aborted.remove(at).1);
                     let first = listed.into_iter().chain(self.earlier.end(&stored.batch)).min();
@@ -248,6 +255,14 @@ impl Patch {
         self.local.position += u64::from(size);
         self.local.length = self.local.length.saturating_sub(size);
     }
+}
+
+/// The position among `aborted` of the transaction to which a batch belongs.
+pub(super) fn open_abort(aborted: &[(ProducerId, Offset)], header: &BatchHeader) -> Option<usize> {
+    let contains = |(producer, first): &(ProducerId, Offset)| {
+        *producer == header.producer_id && *first <= header.last_offset()
+    };
+    aborted.iter().position(contains).filter(|_| header.is_transactional())
 }
 
 /// Checks the CRC, and that the fields outside it are plausible.

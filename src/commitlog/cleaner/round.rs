@@ -455,7 +455,9 @@ impl Round {
             return Stage::Sealing(Box::new(group));
         } else if let Some(FileSlice { file, position, length }) = patch.next_read() {
             out.push(FileEffect::Read { token: STEP, file, position, length });
-        } else if let Some(damage) = cx.integrity.damaged.get_mut(&base) {
+        } else if let Some(damage) = cx.integrity.damaged.get_mut(&base)
+            && !damage.kind.is_absent()
+        {
             damage.kind =
                 if patch.is_file_gone { DamageKind::Missing } else { DamageKind::Corrupt };
         }

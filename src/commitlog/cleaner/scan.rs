@@ -17,7 +17,7 @@ use crate::segments::Segments;
 /// The size of one read, unless a single batch is larger.
 const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
 /// The uncompressed bytes that one turn processes, in about a millisecond.
-const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
+pub(super) const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct Scan {

@@ -206,6 +206,7 @@ impl Log {
     /// every turn with an append, or in which [`Log::on_file`] has left [`Log::needs_flush`] true.
     pub fn flush_turn(&mut self, now: Now, out: &mut LogEffects) {
         self.write_epochs(now, out);
+        self.record_damage(out);
         self.seal_next(out);
         if self.needs_flush() {
             self.syncer.copy_next_write(&self.segments, &self.appender);

@@ -12,6 +12,8 @@ use crate::lifecycle::Operation;
 use crate::searcher::ReadError;
 use crate::segment_check::{CheckReason, Fault, SegmentCheck};
 
+pub(super) const FILES_ARE_MISSING: &str = "segment files are missing";
+
 impl Log {
     /// Sets [`crate::LogConfig::is_replicated`], also for a recovery that has just begun.
     /// That judges the batches by the partition's leader `epoch`.
@@ -30,10 +32,24 @@ impl Log {
         }
     }
 
-    /// Whether a segment is corrupt or missing, or being repaired.
+    /// Whether a segment is corrupt or missing, or a gap that may be a loss holds up readers.
     #[inline]
     pub fn has_damaged_segments(&self) -> bool {
         !self.integrity.damaged.is_empty()
+    }
+
+    /// Whether the log has damage that no compaction can explain. Only that is reported.
+    #[inline]
+    pub fn has_proven_damage(&self) -> bool {
+        self.has_damaged_segments()
+            && self.integrity.damaged.values().any(|it| it.kind != DamageKind::Gap)
+    }
+
+    /// Whether checks have yet to read the bytes that recovery has skipped, or to confirm the
+    /// damage that an earlier run has recorded.
+    #[inline]
+    pub fn has_unverified_bytes(&self) -> bool {
+        !(self.integrity.unverified.is_empty() && self.integrity.traces.is_empty())
     }
 
     /// Whether segment files are missing.
@@ -88,12 +104,18 @@ impl Log {
 
     /// The most urgent check, with the base offset of its segment.
     pub fn due_check(&self) -> Option<(CheckReason, Offset)> {
+        let (integrity, segments) = (&self.integrity, &self.segments);
+        let mut traced =
+            integrity.traces.iter().map(|it| &segments[segments.index_containing(*it)]);
+        let traced = traced.find(|it| integrity.unchecked_ends.contains(&it.base));
         let queues = [
-            (CheckReason::Suspicion, &self.integrity.suspects),
-            (CheckReason::End, &self.integrity.unchecked_ends),
-            (CheckReason::Request, &self.integrity.requested),
+            (CheckReason::Suspicion, integrity.suspects.first()),
+            (CheckReason::Trace, traced.map(|it| &it.base)),
+            (CheckReason::End, integrity.unchecked_ends.first()),
+            (CheckReason::Request, integrity.requested.first()),
+            (CheckReason::Unverified, integrity.unverified.first()),
         ];
-        queues.into_iter().find_map(|(reason, bases)| Some((reason, *bases.first()?)))
+        queues.into_iter().find_map(|(reason, base)| Some((reason, *base?)))
     }
 
     /// Starts a check of the first segment that begins at or above `from`. `None` if there is no
@@ -115,7 +137,10 @@ impl Log {
         };
         let Some(index) = self.segments.index_of(base).filter(is_unchanged) else { return };
         let integrity = &mut self.integrity;
-        if check.reason != CheckReason::End {
+        if check.reason.is_uncached() {
+            integrity.unverified.remove(&base);
+        }
+        if !check.reason.reads_only_end() {
             integrity.suspects.remove(&base);
             integrity.requested.remove(&base);
         } else if check.fault.is_some() {
@@ -124,13 +149,18 @@ impl Log {
             return;
         }
         let must_reach_next = check.fault.is_none() && integrity.unchecked_ends.remove(&base);
+        let end = self.segments.end_of(index);
+        let has_trace = must_reach_next && integrity.take_traces(base..end);
         let (kind, cause) = match &check.fault {
-            None if must_reach_next && check.reached < self.segments.end_of(index) => {
-                return self.add_missing(check.reached);
+            None if must_reach_next && check.reached < end => {
+                let kind = if has_trace { DamageKind::Missing } else { DamageKind::Gap };
+                return self.add_missing(check.reached, kind);
             }
             None => {
                 // The fault was in a read or in the page cache, or the file has been restored.
-                let is_cleared = |it: &Damage| it.kind == DamageKind::Corrupt && it.has_failed;
+                let is_outdated = check.reason == CheckReason::Unverified;
+                let is_cleared =
+                    |it: &Damage| it.kind == DamageKind::Corrupt && (it.has_failed || is_outdated);
                 return integrity.damaged.retain(|at, it| *at != base || !is_cleared(it));
             }
             Some(Fault::NotFound) => return self.on_file_missing(base),
@@ -148,20 +178,24 @@ impl Log {
     }
 
     /// Adds a placeholder for the records from `base` up to the next segment.
-    fn add_missing(&mut self, base: Offset) {
+    pub(super) fn add_missing(&mut self, base: Offset, kind: DamageKind) {
         self.segments.insert_placeholder(base);
         self.searcher.clear_cache();
-        self.add_damage(base, DamageKind::Missing, base, "segment files are missing");
+        self.add_damage(base, kind, base, FILES_ARE_MISSING);
     }
 
-    fn add_damage(&mut self, base: Offset, kind: DamageKind, from: Offset, cause: &str) {
+    pub(super) fn add_damage(&mut self, base: Offset, kind: DamageKind, from: Offset, cause: &str) {
         let is_end_unchecked = self.integrity.unchecked_ends.remove(&base);
         if self.integrity.damaged.contains_key(&base) {
             return;
         }
         let (partition, to) =
             (self.partition(), self.segments.end_of(self.segments.index_from(base)));
-        tracing::error!(%partition, segment = %base, %from, %to, "the log is damaged: {cause}");
+        if kind == DamageKind::Gap {
+            tracing::info!(%partition, %from, %to, "comparing a gap with the other replicas");
+        } else {
+            tracing::error!(%partition, segment = %base, %from, %to, "the log is damaged: {cause}");
+        }
         let (from, has_failed) = (from.min(to.plus(-1)).max(base), !self.config.is_replicated);
         self.integrity.damaged.insert(base, Damage { kind, from, has_failed, is_end_unchecked });
     }
@@ -188,7 +222,7 @@ impl Log {
             && !config.may_have_been_tiered
             && self.log_start_offset() < self.segments[0].base
         {
-            self.add_missing(self.log_start_offset());
+            self.add_missing(self.log_start_offset(), DamageKind::Missing);
         }
     }
 
@@ -209,14 +243,15 @@ impl Log {
         }
     }
 
-    /// If the record at `offset` is certainly missing, the end of that gap.
+    /// If the log has no file for the record at `offset`, the end of that gap.
     pub fn missing_until(&self, offset: Offset) -> Option<Offset> {
         let index = self.segments.index_containing(offset);
         let damage = self.integrity.damaged.get(&self.segments.get(index)?.base)?;
-        (damage.kind == DamageKind::Missing).then(|| self.segments.end_of(index))
+        damage.kind.is_absent().then(|| self.segments.end_of(index))
     }
 
-    pub(super) fn is_compacted(&self) -> bool {
+    /// Whether compaction can have left gaps in the log.
+    pub fn is_compacted(&self) -> bool {
         self.config.compact || self.first_dirty_offset().is_some()
     }
 
@@ -226,7 +261,7 @@ impl Log {
         self.epochs.latest().filter(|_| self.config.is_replicated).unwrap_or(LeaderEpoch(i32::MAX))
     }
 
-    fn has_stable_names(&self) -> bool {
+    pub(super) fn has_stable_names(&self) -> bool {
         self.lifecycle.is_idle() && !self.cleaner.is_swapping()
     }
 }

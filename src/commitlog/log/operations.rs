@@ -55,6 +55,7 @@ impl Log {
     pub(super) fn is_changing_files(&self) -> bool {
         self.is_writing()
             || self.epochs.is_in_flight()
+            || self.damage_record.is_in_flight()
             || !self.cleaner.is_idle()
             || self.deleter.is_deleting_segment()
     }
@@ -154,7 +155,10 @@ impl Log {
         } else {
             self.integrity.unchecked_ends = recovered.unchecked_ends;
             self.integrity.is_start_in_doubt = self.segments.has_remote_part();
+            self.damage_record = recovered.record;
+            self.damage_record.allow_retry();
         }
+        self.load_findings(&recovered.findings);
         self.apply_tiering_config();
         let log_start_offset = self.log_start_offset();
         match is_reload {
@@ -490,7 +494,9 @@ impl Log {
             self.sealer.push(self.segments.active_as_rolled(), self.producers.snapshot(end_offset));
             self.seal_next(out);
         }
+        self.update_damage_record(out);
         if self.sealer.oldest().is_none()
+            && !self.damage_record.is_in_flight()
             && !self.syncer.is_in_flight()
             && !self.checkpoints.is_in_flight()
             && self.epochs.is_persisted()

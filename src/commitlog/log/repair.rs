@@ -10,7 +10,7 @@ use bytes::Bytes;
 use records::StoredBatch;
 
 use super::Log;
-use crate::cleaner::{CopiedBatches, Patch, is_intact};
+use crate::cleaner::{CopiedBatches, DeletedKeys, Patch, is_intact};
 use crate::integrity::DamageKind;
 use crate::step::{LogEffects, LogEvent};
 
@@ -70,11 +70,12 @@ impl Log {
             None if wanted.start == self.log_start_offset() => Offset(0),
             None => wanted.start,
         };
+        let may_have_gaps = self.may_have_gaps(wanted.start);
         while let Ok(Some(stored)) = StoredBatch::read(&records)
             && is_intact(&stored, self.epoch_max())
         {
             let header = *stored.batch.header();
-            if header.base_offset > end && !self.is_compacted() {
+            if header.base_offset > end && !may_have_gaps {
                 if batches.is_empty() {
                     return ReplicaCopy::AbsentUntil(header.base_offset);
                 }
@@ -97,6 +98,44 @@ impl Log {
             true => ReplicaCopy::Valid(CopiedBatches { batches, end, aborted: Vec::new() }),
             false => ReplicaCopy::Unusable,
         }
+    }
+
+    /// Judges the response of a replica that has no batch at all in `wanted`, although its log
+    /// covers those offsets.
+    pub fn validate_absence(&self, wanted: &Range<Offset>) -> ReplicaCopy {
+        match self.may_have_gaps(wanted.start) {
+            true => ReplicaCopy::Valid(CopiedBatches::none_until(wanted.end)),
+            false => ReplicaCopy::AbsentUntil(wanted.end),
+        }
+    }
+
+    /// Whether another replica's copy may skip offsets from `offset` on. In a log that was never
+    /// compacted, that must not displace the intact batches after a corrupt one.
+    fn may_have_gaps(&self, offset: Offset) -> bool {
+        self.is_compacted() || self.missing_until(offset).is_some()
+    }
+
+    /// The end of the segment with `offset`.
+    pub fn segment_end(&self, offset: Offset) -> Offset {
+        self.segments.end_of(self.segments.index_containing(offset))
+    }
+
+    /// The disk space that a repair of the segment with `offset` is known to need.
+    pub fn repair_bytes(&self, offset: Offset) -> u64 {
+        self.segments.get(self.segments.index_containing(offset)).map_or(0, |it| it.bytes.into())
+    }
+
+    /// For a compacted topic, an empty set of the keys that no repair may bring back. It is filled
+    /// from the other replicas' `offsets`.
+    pub fn deleted_keys(
+        &self,
+        now: Now,
+        offsets: &Range<Offset>,
+        hash_seed: u64,
+    ) -> Option<DeletedKeys> {
+        let age_ms = self.config.delete_retention_ms.max(self.config.min_compaction_lag_ms);
+        let (newest_ms, tuning) = (now.wall_ms.saturating_sub(age_ms), self.segments.tuning());
+        self.config.compact.then(|| DeletedKeys::new(newest_ms, offsets, hash_seed, tuning))
     }
 
     /// Starts to rewrite the damaged segment with `offset`, of which another replica has `first`.
@@ -174,6 +213,7 @@ impl Log {
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> bool {
+        assert!(self.missing_until(from).is_some(), "records that have a file are never given up");
         if self.is_repairing() {
             self.supply(now, CopiedBatches::none_until(to), out, events);
         } else if from == self.log_start_offset() && self.delete_records(now, to, out).is_ok() {

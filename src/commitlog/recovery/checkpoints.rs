@@ -11,6 +11,7 @@ use io_api::{FileEffect, FileOutcome, FileRef, IoResult};
 
 use super::walk::Walk;
 use super::{ABORTED_BYTES_MAX, Mode, Out, Progress, Recovery, STEP, Stage, found_bytes};
+use crate::damage_record::Finding;
 use crate::producers::SNAPSHOT_BYTES_MAX;
 use crate::recovery_case::Case;
 use crate::scan::Scanner;
@@ -258,6 +259,11 @@ impl Recovery {
             return self.reject(now, Case::CheckpointMismatch, "the batches differ", out);
         }
         self.rebuild.resume(offset, std::mem::take(&mut checkpoint.producers));
+        if !self.is_reload() {
+            let skipped = self.recovers_from..=checkpoint.segment;
+            let bases = self.waiting.iter().map(|it| it.base).filter(|it| skipped.contains(it));
+            self.findings.extend(bases.map(Finding::Unverified));
+        }
         self.recovers_from = checkpoint.segment;
         self.checkpoints.chosen = Some(checkpoint);
         self.next_segment(now, out)

@@ -3,7 +3,7 @@
 //! `cleanup.policy` is no evidence: it can change, and a compacted log can lose batches too. A gap
 //! is legitimate if the segment before it is known to be complete.
 
-use base::Now;
+use base::{Now, Offset};
 use bytes::Bytes;
 use io_api::{IoErrorKind, IoResult};
 
@@ -25,11 +25,7 @@ impl Recovery {
         let Some(next) = next.filter(|next| walk.recovers && *next > walk.end) else {
             return self.on_segment(now, *walk, out);
         };
-        let found = &self.found;
-        // The cleaner works only on durable segments.
-        let compacted_end = found.first_dirty.unwrap_or_default();
-        let durable_end = found.recovery_point.max(found.log_start_offset).max(compacted_end);
-        if found.clean_shutdown || next <= durable_end {
+        if self.is_durable_below(next) {
             return self.accept_gap(now, walk, out);
         }
         // The snapshot at the next base offset is the last file of a sealed segment.
@@ -39,6 +35,15 @@ impl Recovery {
         self.read(&walk.files, names::TIME_INDEX, INDEX_BYTES_MAX, out);
         self.stage = Stage::CheckingGap(walk);
         Ok(Progress::Pending)
+    }
+
+    /// Whether the checkpoints show that no crash can have changed the records below `offset`.
+    pub(super) fn is_durable_below(&self, offset: Offset) -> bool {
+        let found = &self.found;
+        // The cleaner works only on durable segments.
+        let compacted_end = found.first_dirty.unwrap_or_default();
+        let durable_end = found.recovery_point.max(found.log_start_offset).max(compacted_end);
+        found.clean_shutdown || offset <= durable_end
     }
 
     /// Kafka and release 486841b write the snapshot before they sync the segment. The `.timeindex`

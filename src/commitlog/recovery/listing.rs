@@ -8,6 +8,7 @@ use io_api::{DirectoryEntry, FileEffect, IoResult};
 use super::{Mode, Out, Progress, Recovery, STEP, Stage};
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
+use crate::damage_record::Finding;
 use crate::epochs::Epochs;
 use crate::names;
 use crate::recovery_case::Case;
@@ -31,6 +32,12 @@ impl Recovery {
                 segments.insert(base, SegmentFiles::new(base, entry));
             } else if let Some(name) = CheckpointName::parse(&entry.name) {
                 self.checkpoints.files.push(name);
+            } else if let Some(finding) = Finding::parse(&entry.name) {
+                // After a truncation, the log knows more than its markers.
+                if !self.is_reload() {
+                    self.record.on_listed(finding);
+                    self.findings.insert(finding);
+                }
             } else if extension.ends_with(names::DELETED) || extension.ends_with(names::CLEANED) {
                 leftovers.push(entry.name.clone());
             }

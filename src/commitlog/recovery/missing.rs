@@ -2,7 +2,8 @@
 
 use base::{LeaderEpoch, Offset, SortedSet};
 
-use super::{Mode, Recovery};
+use super::{Mode, Out, Recovery, STEP, Stage};
+use crate::damage_record::Finding;
 use crate::names;
 use crate::recovery_case::Case;
 use crate::segment::Segment;
@@ -14,17 +15,32 @@ impl Recovery {
     }
 
     /// The log start offset, if that lies below the `first` segment although nothing has recorded
-    /// a deletion. A replicated log records it in its leader epochs, as Kafka does. Earlier
-    /// releases leave `.deleted` files until about the next checkpoint.
+    /// a deletion.
     pub(super) fn start_of_missing(&self, first: Offset) -> Option<Offset> {
+        match self.mode {
+            Mode::Create(_) => None,
+            Mode::Reload(found) => Some(found.log_start_offset),
+            Mode::Open(_) => {
+                self.recorded_start(first).into_iter().chain(self.inferred_start(first)).min()
+            }
+        }
+    }
+
+    /// The offset below the `first` segment from which an earlier run has missed records.
+    pub(super) fn recorded_start(&self, first: Offset) -> Option<Offset> {
+        let start = self.traces().next()?.max(self.found.log_start_offset);
+        (self.params.config.is_replicated && start < first).then_some(start)
+    }
+
+    /// A replicated log records its start in its leader epochs before it deletes a segment, as
+    /// Kafka does. Earlier releases leave `.deleted` files until about the next checkpoint.
+    fn inferred_start(&self, first: Offset) -> Option<Offset> {
         let found = &self.found;
-        let start = match (self.mode, self.epochs.start()) {
-            (Mode::Create(_), _) => return None,
-            (Mode::Reload(_), _) => return Some(found.log_start_offset),
-            (_, Some(start)) => start.max(found.log_start_offset),
+        let start = match self.epochs.start() {
+            Some(start) => start.max(found.log_start_offset),
             // Whatever has removed the segments has removed the epochs too.
-            _ if !self.has_epochs && found.recovery_point >= first => found.log_start_offset,
-            _ => return None,
+            None if !self.has_epochs && found.recovery_point >= first => found.log_start_offset,
+            None => return None,
         };
         let mut leftovers = self.leftovers.iter().filter_map(|it| names::parse_segment_file(it));
         let was_deleting = !found.clean_shutdown
@@ -35,21 +51,57 @@ impl Recovery {
         (self.params.config.is_replicated && start < first && !was_deleting).then_some(start)
     }
 
-    /// The segments after which a gap would mean missing records. Gaps are normal in a compacted
-    /// log, so there it takes an index without its segment. An empty segment with empty
-    /// indexes marks a known gap.
-    pub(super) fn ends_to_check(&self) -> SortedSet<Offset> {
+    /// Adds the evidence that this recovery will destroy to the findings: it rewrites the leader
+    /// epochs, and removes orphaned indexes.
+    pub(super) fn collect_evidence(&mut self) {
+        let (Some(first), Some(last)) = (self.waiting.front(), self.waiting.back()) else { return };
         let config = &self.params.config;
-        let is_compacted = config.compact || self.found.first_dirty.is_some();
-        if !config.is_replicated || (is_compacted && self.has(Case::CompactionInterrupted)) {
-            return SortedSet::new();
+        if !config.is_replicated || self.is_reload() {
+            return;
         }
+        let start =
+            self.kept_start.filter(|_| !self.may_be_tiered() && !config.may_have_been_tiered);
+        // A swap deletes the indexes of the replaced segments after their records.
+        let is_explained = self.is_compacted() && self.has(Case::CompactionInterrupted);
+        let orphans = self.orphans.range(first.base..last.base).filter(|_| !is_explained);
+        self.findings.extend(start.into_iter().chain(orphans.copied()).map(Finding::Missing));
+    }
+
+    /// Stores the findings so far. Returns whether an effect of that is in flight.
+    pub(super) fn record_findings(&mut self, out: &mut Out) -> bool {
+        if !self.is_reload() {
+            self.record.update(&self.findings, &self.params.directory, STEP, out);
+        }
+        if self.record.is_in_flight() {
+            self.stage = Stage::RecordingDamage;
+        }
+        self.record.is_in_flight()
+    }
+
+    /// The segments after which a gap would mean missing records. Gaps are normal in a compacted
+    /// log, so there it takes the trace of a segment. An empty segment with empty indexes marks a
+    /// known gap.
+    pub(super) fn ends_to_check(&self) -> SortedSet<Offset> {
         let is_due = |(segment, next): &(&Segment, &Segment)| {
-            (segment.bytes > 0 || segment.time_entries > 0)
+            let had_records = segment.bytes > 0 || segment.time_entries > 0;
+            let has_trace = self.traces().any(|it| (segment.base..next.base).contains(&it));
+            self.params.config.is_replicated
                 && next.base > self.found.log_start_offset
-                && (!is_compacted || self.orphans.range(segment.base..next.base).next().is_some())
+                && (has_trace || (had_records && !self.is_compacted()))
         };
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         pairs.filter(is_due).map(|(segment, _)| segment.base).collect()
+    }
+
+    fn is_compacted(&self) -> bool {
+        self.params.config.compact || self.found.first_dirty.is_some()
+    }
+
+    /// The offsets at which a segment is known to have begun, in ascending order.
+    fn traces(&self) -> impl Iterator<Item = Offset> {
+        self.findings.iter().filter_map(|it| match it {
+            Finding::Missing(offset) => Some(*offset),
+            Finding::Corrupt(_) | Finding::Unverified(_) => None,
+        })
     }
 }

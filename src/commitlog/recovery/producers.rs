@@ -73,6 +73,10 @@ impl Recovery {
         let keeps_first = !self.is_reload() || (self.may_be_tiered() && start < first);
         self.rebuild.begin(start.max(first), keeps_first, skips);
         self.recovers_from = self.first_unflushed();
+        self.collect_evidence();
+        if self.record_findings(out) {
+            return Ok(Progress::Pending);
+        }
         self.load_checkpoint(now, out)
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Rebuild {
     is_skipped: bool,
     /// The offset at which the state was last empty, unless a snapshot has replaced it since.
     empty_at: Option<Offset>,
+    /// Whether a batch or a discarded state has shown that producers use transactions.
+    has_seen_transactions: bool,
 }
 
 impl Rebuild {
@@ -49,6 +51,23 @@ impl Rebuild {
     pub(super) fn restart(&mut self, start: Offset) {
         self.producers = Producers::empty(start);
         (self.end, self.empty_at) = (start, Some(start));
+    }
+
+    /// Continues at the segment at `base`, although batches before it are unreadable. An outdated
+    /// sequence would have its producer refused, so only a snapshot there carries any state over.
+    pub(super) fn skip_to(&mut self, base: Offset) {
+        if self.end <= base {
+            self.has_seen_transactions = self.has_transactions();
+            self.restart(base);
+            self.reached = Some(base);
+        }
+    }
+
+    /// Whether any producer of the log is known to use transactions.
+    pub(super) fn has_transactions(&self) -> bool {
+        let mut states = self.producers.states();
+        self.has_seen_transactions
+            || states.any(|it| it.transaction_start.is_some() || it.coordinator_epoch >= 0)
     }
 
     /// Takes the state of a segment checkpoint.
@@ -89,6 +108,7 @@ impl Rebuild {
     /// Replays a batch. `follows` is true once the walk connects to the state without a gap.
     pub(super) fn take(&mut self, header: &BatchHeader, records: &Bytes, follows: &mut bool) {
         *follows |= header.base_offset <= self.end;
+        self.has_seen_transactions |= header.is_transactional();
         if !self.is_skipped && *follows && header.last_offset() >= self.end {
             if let Some(aborted) = self.producers.replay(header, records) {
                 self.aborted.insert(aborted);

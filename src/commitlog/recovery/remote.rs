@@ -58,7 +58,8 @@ impl Recovery {
                 path.display()
             ));
         }
-        self.found.log_start_offset = self.epochs.start().unwrap_or(first).clamp(start, first);
+        let known = self.epochs.start().into_iter().chain(self.recorded_start(first)).min();
+        self.found.log_start_offset = known.unwrap_or(first).clamp(start, first);
         None
     }
 

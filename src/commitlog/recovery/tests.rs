@@ -240,9 +240,20 @@ fn rows_of_producers() -> Vec<Row> {
     ]
 }
 
+/// This case lasts until the repair, and needs a replicated log without transactions.
+fn cases_of_a_kept_segment() -> Vec<Case> {
+    let mut disk = kafka_log("small-0");
+    file(&mut disk, "00000000000000000000.log")[100] ^= 1;
+    remove(&mut disk, "00000000000000000000.index");
+    let config = LogConfig { is_replicated: true, ..LogConfig::default() };
+    let (cases, start, end) = opened(&Bench::open(disk, config, clean()));
+    assert_eq!((start, end), (Offset(0), Offset(300)));
+    cases
+}
+
 #[test]
 fn every_case_has_its_name_and_leaves_a_log_in_order() {
-    let mut seen = Vec::new();
+    let mut seen = cases_of_a_kept_segment();
     for Row { found, damage, cases, start, end } in [
         rows_of_directories(),
         rows_of_segments(),

@@ -7,20 +7,20 @@ use super::harness::params;
 use super::*;
 use crate::{Case, CheckReason, ReplicaCopy};
 
-const END: Offset = Offset(30);
+pub(super) const END: Offset = Offset(30);
 
 /// Segments of three batches with two records each.
-fn config() -> LogConfig {
+pub(super) fn config() -> LogConfig {
     let segment_bytes = 3 * batch_bytes() as u32;
     let file_delete_delay = Duration::ZERO;
     LogConfig { segment_bytes, file_delete_delay, is_replicated: true, ..LogConfig::default() }
 }
 
-fn batch_bytes() -> usize {
+pub(super) fn batch_bytes() -> usize {
     builder(Offset(0), |it| it).size()
 }
 
-fn builder(base: Offset, change: fn(BatchBuilder) -> BatchBuilder) -> Batch {
+pub(super) fn builder(base: Offset, change: fn(BatchBuilder) -> BatchBuilder) -> Batch {
     let mut builder =
         change(BatchBuilder::new(base, Compression::None).leader_epoch(LeaderEpoch(0)));
     let record = NewRecord { timestamp: 1, value: Some(&[7; 20]), ..NewRecord::default() };
@@ -28,7 +28,7 @@ fn builder(base: Offset, change: fn(BatchBuilder) -> BatchBuilder) -> Batch {
     builder.build()
 }
 
-fn fill(mut bench: Bench) -> Bench {
+pub(super) fn fill(mut bench: Bench) -> Bench {
     while bench.log.end_offset() < END {
         let batch = builder(bench.log.end_offset(), |it| it);
         bench.log.append(bench.now, &[appended(&batch)]).unwrap();
@@ -37,33 +37,36 @@ fn fill(mut bench: Bench) -> Bench {
     bench
 }
 
-fn healthy() -> Bench {
+pub(super) fn healthy() -> Bench {
     fill(Bench::create(config()))
 }
 
-fn without(mut disk: Disk, bases: &[i64]) -> Disk {
+pub(super) fn without(mut disk: Disk, bases: &[i64]) -> Disk {
     let is_removed = |path: &str| bases.iter().any(|base| path.contains(&format!("{base:020}")));
     disk.files.retain(|path, _| !is_removed(&path.to_string_lossy()));
     disk
 }
 
-fn flip(bench: &mut Bench, base: i64, position: usize) {
+pub(super) fn flip(bench: &mut Bench, base: i64, position: usize) {
     bench.disk.files.get_mut(&Bench::path(&format!("{base:020}.log"))).unwrap()[position] ^= 1;
 }
 
-fn from(offset: Offset) -> ReadRequest {
+pub(super) fn from(offset: Offset) -> ReadRequest {
     ReadRequest { offset, up_to: END, bytes_max: 1 << 20, at_least_one: true }
 }
 
-fn content(bench: &Bench) -> Vec<Bytes> {
+pub(super) fn content(bench: &Bench) -> Vec<Bytes> {
     bench.disk.clone().batches().iter().map(|it| it.bytes().clone()).collect()
 }
 
-fn check(bench: &mut Bench) {
+pub(super) fn check(bench: &mut Bench) {
     while let Some((reason, base)) = bench.log.due_check() {
         let mut check = bench.log.start_check(reason, base).unwrap();
         while let Some(FileSlice { file, position, length }) = check.next_read() {
-            assert_eq!(file.is_uncached(), reason == CheckReason::Request);
+            assert_eq!(
+                file.is_uncached(),
+                matches!(reason, CheckReason::Request | CheckReason::Unverified)
+            );
             let read = FileEffect::Read { token: (), file, position, length };
             check.on_read(bench.disk.perform(read).unwrap().1.read());
         }
@@ -72,7 +75,7 @@ fn check(bench: &mut Bench) {
 }
 
 /// Returns the disk after each effect.
-fn repair(bench: &mut Bench, source: &mut Bench) -> Vec<Disk> {
+pub(super) fn repair(bench: &mut Bench, source: &mut Bench) -> Vec<Disk> {
     let mut disks = Vec::new();
     check(bench);
     while let Some(wanted) = bench.log.wanted_range().or(bench.log.damaged_range(0)) {

@@ -287,6 +287,8 @@ impl TieringHost for Fake {
         next / 10 < self.log_end / 10
     }
 
+    fn set_uncopied_from(&mut self, _: Key, _: Option<Offset>) {}
+
     fn set_highest_remote_offset(&mut self, _: Key, offset: Option<Offset>) {
         self.highest = offset;
     }

@@ -79,6 +79,15 @@ impl TierLogs<'_> {
         }
     }
 
+    /// See [`commitlog::Log::set_uncopied_from`].
+    pub fn set_uncopied_from(&mut self, key: PartitionKey, offset: Option<Offset>) {
+        let Some(token) = self.0.serving(key) else { return };
+        let logs = self.0.storage.logs_mut();
+        if logs[token].set_uncopied_from(offset) {
+            logs.request_care_if_needed(token);
+        }
+    }
+
     /// See [`commitlog::Log::latest_tiered_offset`].
     pub fn set_last_expired_remote_offset(&mut self, key: PartitionKey, offset: Option<Offset>) {
         if let Some(token) = self.0.serving(key) {

@@ -1,0 +1,57 @@
+//! Offsets without records that count as damage only if another replica has records there.
+
+use std::ops::Range;
+
+use base::Offset;
+
+use super::Log;
+use super::checks::FILES_ARE_MISSING;
+use crate::integrity::DamageKind;
+
+impl Log {
+    /// Declares that remote storage lacks the records from this offset up to the first segment. Its
+    /// metadata may be incomplete, so that is only a doubt. Returns whether the offset has changed.
+    pub fn set_uncopied_from(&mut self, offset: Option<Offset>) -> bool {
+        std::mem::replace(&mut self.integrity.uncopied_from, offset) != offset
+    }
+
+    /// The offsets of one doubtful gap. Successive values of `turn` select each in turn.
+    pub fn doubtful_gap(&self, turn: usize) -> Option<Range<Offset>> {
+        self.doubtful_gaps().nth(turn.checked_rem(self.doubtful_gaps().count())?)
+    }
+
+    /// Whether `offset` lies in a [`Log::doubtful_gap`].
+    pub fn is_doubtful(&self, offset: Offset) -> bool {
+        self.doubtful_gaps().any(|gap| gap.contains(&offset))
+    }
+
+    /// Another replica has records from `from` on, so their [`Log::doubtful_gap`] is damage.
+    pub fn confirm_gap(&mut self, from: Offset) {
+        if !self.is_doubtful(from) || !self.has_stable_names() {
+            return;
+        }
+        let base = self.segments[self.segments.index_containing(from)].base;
+        if base <= from {
+            self.integrity.damaged.remove(&base);
+            self.add_damage(base, DamageKind::Missing, base, FILES_ARE_MISSING);
+        } else {
+            // Local retention must not take the placeholder for a segment that was copied.
+            self.set_highest_remote_offset(None);
+            self.integrity.uncopied_from = None;
+            self.add_missing(from, DamageKind::Missing);
+        }
+    }
+
+    fn doubtful_gaps(&self) -> impl Iterator<Item = Range<Offset>> {
+        let inner = self.integrity.damaged.iter().filter(|(_, it)| it.kind == DamageKind::Gap);
+        let inner = inner.map(|(base, _)| *base..self.segment_end(*base));
+        let gaps = self.gap_between_tiers().into_iter().chain(inner);
+        gaps.map(|gap| gap.start.max(self.log_start_offset())..gap.end).filter(|it| !it.is_empty())
+    }
+
+    fn gap_between_tiers(&self) -> Option<Range<Offset>> {
+        let (from, to) = (self.integrity.uncopied_from?, self.segments.first()?.base);
+        let is_repairable = self.config.is_replicated && self.is_tiered();
+        (is_repairable && to == self.local_log_start_offset()).then_some(from..to)
+    }
+}
