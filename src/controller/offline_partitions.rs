@@ -5,20 +5,17 @@ mod choice;
 mod evidence;
 
 use base::{Duration, Instant, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
-use metadata::{Image, Partition, ResourceType, Topic, VersionedRecord};
+use metadata::{Image, Partition, Topic, VersionedRecord};
 use protocol::replica_logs::{LogReport, OfflinePartition, PartitionId, ReplicaState};
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ElectLeadersRequest, ErrorCode};
 
-use self::choice::Replica;
-use self::evidence::Evidence;
+use self::choice::{Choice, Replica, Standing};
+use self::evidence::{Evidence, PartitionView, Registration};
 use crate::elections::{
     ELECTIONS_PER_BATCH_MAX, LOGGED_ELECTIONS_MAX, UNCLEAN_ELECTION, UncleanChoices,
 };
 use crate::params::Params;
 use crate::partition_change::{Election, PartitionChange};
-
-/// These also decide whether the internal topics are synced.
-const FLUSH_CONFIGS: [&str; 2] = ["flush.messages", "log.flush.interval.messages"];
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -27,6 +24,13 @@ struct Entry {
     electable_since: Option<Instant>,
     /// Since when a running broker's report has been outstanding.
     loading_since: Option<Instant>,
+}
+
+/// An election that waits for more replicas until `due_at`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct DelayedElection {
+    due_at: Instant,
+    partition: PartitionId,
 }
 
 /// The active controller's state for these elections. A new controller collects it again.
@@ -38,11 +42,11 @@ pub struct OfflinePartitions {
     image: Image,
     /// The replicated partitions that are offline or below their minimum ISR.
     entries: SortedMap<PartitionId, Entry>,
-    /// The epoch of each broker whose heartbeats have no reports.
-    silent: SortedMap<NodeId, i64>,
-    /// The partitions to decide now, and later.
+    /// The brokers whose heartbeats have no reports.
+    silent: SortedSet<Registration>,
+    /// The partitions to decide now.
     due: SortedSet<PartitionId>,
-    delayed: SortedSet<(Instant, PartitionId)>,
+    delayed: SortedSet<DelayedElection>,
 }
 
 impl OfflinePartitions {
@@ -53,7 +57,7 @@ impl OfflinePartitions {
             timeout: millis(params.config.simple.corelane_unclean_recovery_timeout_ms),
             image: Image::default(),
             entries: SortedMap::new(),
-            silent: SortedMap::new(),
+            silent: SortedSet::new(),
             due: SortedSet::new(),
             delayed: SortedSet::new(),
         }
@@ -70,22 +74,26 @@ impl OfflinePartitions {
             let min_isr = params.topic_settings(image, topic).min_isr();
             for (index, old, new) in changes {
                 let id = (topic.id, index);
-                let is_short = new.isr.len() < min_isr.min(new.replicas.len());
+                let is_short =
+                    new.replicas.len() > 1 && new.isr.len() < min_isr.min(new.replicas.len());
                 let had_leader = old.is_none_or(|it| it.leader != NodeId::NONE);
-                if !(new.awaits_log_reports() || (is_short && had_leader && new.replicas.len() > 1))
-                {
+                // An election starts the history again, because its leader may commit records.
+                if !(new.awaits_log_reports() || (is_short && had_leader)) {
                     self.entries.remove(&id);
                     continue;
                 }
                 let evidence = &mut self.entries.entry(id).or_default().evidence;
-                evidence.on_change((&before, old.unwrap_or(new)), (image, new));
+                evidence.on_change(
+                    PartitionView { image: &before, partition: old.unwrap_or(new) },
+                    PartitionView { image, partition: new },
+                );
                 self.due.insert(id);
             }
         }
-        self.observe_configs(&before);
         let has_fewer_topics = image.topics().len() < before.topics().len();
         if has_fewer_topics || !image.brokers().changes_since(before.brokers()).is_empty() {
-            self.silent.retain(|id, epoch| image.broker(*id).is_some_and(|it| it.epoch == *epoch));
+            self.silent
+                .retain(|it| image.broker(it.broker).is_some_and(|now| now.epoch == it.epoch));
             self.reconsider();
         }
     }
@@ -104,18 +112,19 @@ impl OfflinePartitions {
         if response.error_code != ErrorCode::NONE {
             return;
         }
-        let from = (NodeId(request.broker_id), request.broker_epoch);
+        let from = Registration { broker: NodeId(request.broker_id), epoch: request.broker_epoch };
         let Some(reports) = LogReport::read(&request.unknown_tags) else {
-            if self.silent.insert(from.0, from.1) != Some(from.1) {
+            if self.silent.insert(from) {
                 self.reconsider();
             }
             return;
         };
         LogReport::write_activation(self.activation, &mut response.unknown_tags);
         for LogReport { partition: id, leader_epoch, log } in reports {
+            // The log of an earlier leader epoch can have grown or been truncated since.
             if let Some((_, partition)) = offline(&self.image, id)
                 && partition.leader_epoch == leader_epoch
-                && partition.has_replica(from.0)
+                && partition.has_replica(from.broker)
                 && let Some(entry) = self.entries.get_mut(&id)
             {
                 entry.evidence.on_report(from, log);
@@ -127,7 +136,7 @@ impl OfflinePartitions {
     /// When [`Self::poll`] has work.
     pub fn next_timer(&self, image: &Image) -> Option<Instant> {
         match self.due.is_empty() && self.has_observed(image) {
-            true => self.delayed.first().map(|it| it.0),
+            true => self.delayed.first().map(|it| it.due_at),
             false => Some(Instant::ZERO),
         }
     }
@@ -136,12 +145,12 @@ impl OfflinePartitions {
     pub fn poll(&mut self, now: Instant, params: &Params, image: &Image) -> Vec<VersionedRecord> {
         self.observe(params, image);
         let mut records = Vec::new();
-        while self.delayed.first().is_some_and(|it| it.0 <= now) {
-            self.due.extend(self.delayed.pop_first().map(|it| it.1));
+        while self.delayed.first().is_some_and(|it| it.due_at <= now) {
+            self.due.extend(self.delayed.pop_first().map(|it| it.partition));
         }
         for _ in 0..ELECTIONS_PER_BATCH_MAX.count(params.tuning) {
-            let Some(id) = self.due.pop_first() else { break };
-            if image.topic(id.0).is_none() {
+            let Some(id @ (topic, _)) = self.due.pop_first() else { break };
+            if image.topic(topic).is_none() {
                 self.entries.remove(&id);
             }
             records.extend(self.decide(now, params, id, records.len() < LOGGED_ELECTIONS_MAX));
@@ -179,66 +188,48 @@ impl OfflinePartitions {
         self.image.provenance() == image.provenance()
     }
 
-    /// Finds the changes of what an acknowledgement promises.
-    fn observe_configs(&mut self, before: &Image) {
-        if self.entries.is_empty() {
-            return;
-        }
-        // A new controller cannot know what has changed since these partitions were last written.
-        let mut is_for_all = before.brokers().is_empty();
-        let (image, mut topics) = (&self.image, SortedSet::new());
-        for it in image.configs_changed_since(before) {
-            let has_changed = |key: &str| image.config(&it, key) != before.config(&it, key);
-            is_for_all |= FLUSH_CONFIGS.into_iter().any(has_changed);
-            if has_changed("min.insync.replicas") {
-                is_for_all |= it.resource_type == ResourceType::Broker;
-                topics.extend(before.topic_id(&it.name));
-            }
-        }
-        if is_for_all || !topics.is_empty() {
-            let affected =
-                self.entries.iter_mut().filter(|it| is_for_all || topics.contains(&it.0.0));
-            affected.for_each(|(_, entry)| entry.evidence.on_reconfigured());
-        }
-    }
-
     fn replicas(&self, id: PartitionId) -> Option<Vec<Replica>> {
         let (_, partition) = offline(&self.image, id)?;
-        Some(self.entries.get(&id)?.evidence.replicas(&self.image, partition, &self.silent))
+        let view = PartitionView { image: &self.image, partition };
+        Some(self.entries.get(&id)?.evidence.replicas(view, &self.silent))
     }
 
     fn decide(
         &mut self,
         now: Instant,
         params: &Params,
-        id: PartitionId,
+        id @ (_, index): PartitionId,
         is_logged: bool,
     ) -> Option<VersionedRecord> {
         let replicas = self.replicas(id)?;
         let ((topic, partition), entry) = (offline(&self.image, id)?, self.entries.get_mut(&id)?);
         let is_loading = replicas.iter().any(|it| it.state == ReplicaState::Loading);
         entry.loading_since = is_loading.then(|| entry.loading_since.unwrap_or(now));
-        let mut change = PartitionChange::new(params, &self.image, topic, id.1, partition);
+        let mut change = PartitionChange::new(params, &self.image, topic, index, partition);
+        // The changed partition is decided again.
         if let Some(lost) = entry.evidence.lost_candidate(partition) {
             change.disqualify(lost);
             return change.versioned();
         }
-        let choice = choice::choose(&replicas, change.election == Election::Unclean, self.timeout);
+        let may_be_unclean = change.election == Election::Unclean;
+        let choice = choice::choose(&replicas, may_be_unclean, self.timeout);
         entry.electable_since = choice.map(|_| entry.electable_since.unwrap_or(now));
         let choice = choice?;
-        let at = entry.electable_since? + choice.delay;
-        if now < at {
-            self.delayed.insert((at, id));
+        let due_at = entry.electable_since? + choice.delay;
+        if now < due_at {
+            self.delayed.insert(DelayedElection { due_at, partition: id });
             return None;
         }
-        let (leader, is_complete) = (choice.leader, choice.is_complete);
-        if is_logged && !(is_complete && partition.elr.contains(&leader)) {
+        assert_promises(partition, &replicas, choice, may_be_unclean);
+        let Choice { leader, is_complete, .. } = choice;
+        // The return of an eligible leader replica is routine.
+        if is_logged && !partition.elr.contains(&leader) {
             let ends = replicas.iter().map(|it| match it.state.log() {
                 Some(log) => format!("{}:{}", it.id, log.end),
                 None => format!("{}:unknown", it.id),
             });
             tracing::info!(
-                partition = %format_args!("{}-{}", topic.name, id.1), %leader, is_complete,
+                partition = %format_args!("{}-{index}", topic.name), %leader, is_complete,
                 end_offsets = %Vec::from_iter(ends).join(","),
                 "electing the replica with the best log"
             );
@@ -258,6 +249,28 @@ impl OfflinePartitions {
             self.entries.get(&id)?.loading_since.is_some_and(|it| it + self.timeout <= now);
         let is_known = is_overdue || replicas.iter().all(|it| it.state != ReplicaState::Loading);
         choice::best(&replicas).filter(|_| is_known).map(|it| it.id)
+    }
+}
+
+/// Checks an automatic election against the metadata, whatever the brokers have reported.
+fn assert_promises(partition: &Partition, all: &[Replica], choice: Choice, may_be_unclean: bool) {
+    let is_listed = |it: &Replica| partition.isr.contains(&it.id) || partition.elr.contains(&it.id);
+    assert!(
+        all.iter().any(|it| it.id == choice.leader && it.is_ready()),
+        "only an available replica is elected"
+    );
+    if choice.is_complete {
+        assert!(
+            all.iter().any(|it| is_listed(it) && it.is_ready()),
+            "a clean election needs an available member of the ISR or the ELR"
+        );
+    } else if !may_be_unclean {
+        let mut awaited =
+            all.iter().filter(|it| is_listed(it) || partition.last_known_elr == [it.id]);
+        assert!(
+            awaited.all(|it| it.is_ready() || it.standing == Standing::Lost),
+            "an election without proof waits for every replica that Kafka would wait for"
+        );
     }
 }
 

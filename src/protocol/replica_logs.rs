@@ -24,7 +24,7 @@ pub type PartitionId = (TopicId, PartitionIndex);
 pub enum Integrity {
     /// The log was missing when the broker started, or shorter than its checkpoints allow.
     Lost,
-    /// A crash may have taken records that were not synced.
+    /// A crash may have taken records, or the files may be an earlier copy.
     Unverified,
     /// The log has all that the replica has acknowledged.
     Intact,

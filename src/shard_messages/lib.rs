@@ -38,7 +38,7 @@ pub use metadata::Endpoint;
 pub use partition::*;
 pub use parts::Parts;
 pub use placement::{PartitionKey, Placement, ShardMove};
-pub use quorum::{LogReports, ProducerIdBlock, QuorumReply, QuorumRequest};
+pub use quorum::{LogQuery, LogReports, ProducerIdBlock, QuorumReply, QuorumRequest};
 pub use readiness::Readiness;
 pub use receiver::ReplyReceiver;
 pub use registration::Registration;

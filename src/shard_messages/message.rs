@@ -16,7 +16,7 @@ use crate::partition::{
     PartitionUpdate, RemotePartition, ReplicaMove,
 };
 use crate::placement::{PartitionKey, Placement};
-use crate::quorum::{LogReports, QuorumReply, QuorumRequest};
+use crate::quorum::{LogQuery, LogReports, QuorumReply, QuorumRequest};
 use crate::registration::Registration;
 use crate::session::{SessionFetch, SessionReport};
 use crate::shard_move::MoveNotice;
@@ -142,7 +142,7 @@ pub enum Request {
     /// Sizes of all logs of the shard.
     LogSizes,
     /// Reports on the logs of partitions that have no leader in these leader epochs.
-    LogReports(Vec<(PartitionKey, LeaderEpoch)>),
+    LogReports(Box<LogQuery>),
     /// From the quorum shard: the measurements for a health report.
     Health(Box<crate::HealthCheck>),
     /// The traffic of the shard during the last minutes.

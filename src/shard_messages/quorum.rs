@@ -73,6 +73,15 @@ pub enum QuorumReply {
     AlterPartition(AlterPartitionResponse),
 }
 
+/// The content of [`crate::Request::LogReports`].
+#[derive(Debug)]
+pub struct LogQuery {
+    /// The logs, each with the leader epoch in which its partition has no leader.
+    pub wanted: Vec<(PartitionKey, base::LeaderEpoch)>,
+    /// Whether the clean-shutdown markers had the epoch of the broker's previous registration.
+    pub is_clean_restart: bool,
+}
+
 /// A data shard's reply to [`crate::Request::LogReports`].
 #[derive(Debug)]
 pub struct LogReports {

@@ -269,7 +269,8 @@ impl ManagedLog {
         self.on_loaded(self.high_watermark);
     }
 
-    /// Whether the log that this process found ended where the previous one had left it.
+    /// Whether the log that this process found ended where some earlier one had left it. Only the
+    /// epoch in the clean-shutdown marker tells whether that was the previous one.
     pub(crate) fn integrity(&self) -> Integrity {
         self.integrity
     }
@@ -289,7 +290,8 @@ impl ManagedLog {
         let is_short = was_synced && self.end_offset() < high_watermark;
         self.integrity = if is_short || has(&[Case::EndMissing, Case::SegmentMissing]) {
             Integrity::Lost
-        } else if !was_synced || has(&SHORTENED) {
+        } else if !found.clean_shutdown || has(&SHORTENED) {
+            // Even a log that syncs every record can be an earlier snapshot of its volume.
             Integrity::Unverified
         } else {
             Integrity::Intact

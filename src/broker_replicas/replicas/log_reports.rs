@@ -3,7 +3,7 @@
 use base::{LeaderEpoch, Offset};
 use commitlog::LogState;
 use protocol::replica_logs::{EPOCHS_MAX, Integrity, LogReport, LogSummary};
-use shard_messages::{LogReports, PartitionKey};
+use shard_messages::{LogQuery, LogReports, PartitionKey};
 
 use super::partitions::Partitions;
 use crate::logs::{LogSet, ManagedLog};
@@ -13,7 +13,7 @@ use crate::logs::{LogSet, ManagedLog};
 pub(super) fn collect(
     logs: &LogSet,
     partitions: &Partitions,
-    mut wanted: Vec<(PartitionKey, LeaderEpoch)>,
+    LogQuery { mut wanted, is_clean_restart }: LogQuery,
 ) -> Box<LogReports> {
     let report = |&(key, leader_epoch): &(PartitionKey, LeaderEpoch)| {
         let token = logs.find(key)?;
@@ -25,8 +25,13 @@ pub(super) fn collect(
             if !log.is_open() || log.is_loading() {
                 return None;
             }
-            let has_caught_up = partition.has_been_in_sync();
-            Some(summary(log, if has_caught_up { Integrity::Intact } else { log.integrity() }))
+            let integrity = match log.integrity() {
+                _ if partition.has_been_in_sync() => Integrity::Intact,
+                // The marker is from a backup, or from a process that never registered.
+                Integrity::Intact if !is_clean_restart => Integrity::Unverified,
+                found => found,
+            };
+            Some(summary(log, integrity))
         };
         Some(LogReport { partition: (key.topic, key.partition), leader_epoch, log: summary })
     };

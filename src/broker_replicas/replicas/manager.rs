@@ -129,8 +129,8 @@ impl ReplicaManager {
             Request::CancelDelayedFetch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
-            Request::LogReports(wanted) => {
-                let reports = log_reports::collect(self.logs(), &self.partitions, wanted);
+            Request::LogReports(query) => {
+                let reports = log_reports::collect(self.logs(), &self.partitions, *query);
                 cx.reply(from, Reply::LogReports(reports));
             }
             Request::Journal(directory) => {

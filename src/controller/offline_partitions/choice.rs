@@ -1,6 +1,6 @@
 //! Which replica of an offline partition leads, and how long its election waits for the others.
 
-use base::{Duration, NodeId};
+use base::{Duration, LeaderEpoch, NodeId, Offset};
 use protocol::replica_logs::{Integrity, LogSummary, ReplicaState};
 
 /// How long an election without proof waits for a running broker to recover its log.
@@ -15,11 +15,13 @@ pub(super) enum Standing {
     Unknown,
     /// It was the last leader, but may have restarted any number of times since.
     LastLeader,
-    /// It had all committed records when its previous process ended.
+    /// It had all committed records when its previous process ended, and has left the ISR or the
+    /// ELR by an unclean restart. That proves nothing about the files that it has now, which can be
+    /// from a backup or from a snapshot of that very process's volume.
     Restarted,
     /// It is the last member of the ISR. Without the ELR feature it stays there after a crash.
     InSync,
-    /// It is an eligible leader replica, so it has not crashed.
+    /// It is an eligible leader replica, so its clean-shutdown marker had its previous epoch.
     Eligible,
 }
 
@@ -41,9 +43,52 @@ pub(super) struct Choice {
     pub(super) delay: Duration,
 }
 
+/// Why a partition may get a leader without an operator. The first rule that applies counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    /// An available replica provably has all committed records.
+    Complete,
+    /// Every replica is available, so waiting cannot bring a better log.
+    AllCompared,
+    /// The topic has `unclean.leader.election.enable`.
+    UncleanAllowed,
+    /// Kafka would elect the last leader here, even without its log.
+    NobodyAwaited,
+}
+
+/// How far a log reaches. The order of the fields is that of the comparison.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    last_epoch: Option<LeaderEpoch>,
+    end: Offset,
+}
+
+/// What makes a replica the better leader, in order of importance.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Merit {
+    may_have_records: bool,
+    position: Option<Position>,
+    is_undamaged: bool,
+    is_last_leader: bool,
+    standing: Standing,
+}
+
+/// What makes a replica's history the one that the leader must continue, in order of importance.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Authority {
+    is_complete: bool,
+    is_last_leader: bool,
+    position: Option<Position>,
+}
+
 impl Replica {
     pub(super) fn was_in_sync(&self) -> bool {
         self.standing >= Standing::LastLeader
+    }
+
+    /// Whether it can be elected now.
+    pub(super) fn is_ready(&self) -> bool {
+        matches!(self.state, ReplicaState::Reported(_) | ReplicaState::Unreported)
     }
 
     /// Whether Kafka would wait for it, or elect it without looking at its log.
@@ -55,24 +100,50 @@ impl Replica {
         self.state.log().map_or(self.standing != Standing::Lost, |log| log.end.0 > 0)
     }
 
-    fn is_ready(&self) -> bool {
-        matches!(self.state, ReplicaState::Reported(_) | ReplicaState::Unreported)
+    fn is_loading(&self) -> bool {
+        self.state == ReplicaState::Loading
     }
 
-    fn is_intact(&self) -> bool {
-        self.state.log().is_some_and(|log| log.integrity == Integrity::Intact)
+    /// Whether its broker knows of no crash. One that sends no reports is trusted, as in Kafka.
+    fn is_trusted(&self) -> bool {
+        self.state == ReplicaState::Unreported
+            || self.state.log().is_some_and(|log| log.integrity == Integrity::Intact)
     }
 
-    fn is_damaged(&self) -> bool {
-        self.state.log().is_some_and(|log| log.is_damaged)
+    fn is_undamaged(&self) -> bool {
+        self.state.log().is_none_or(|log| !log.is_damaged)
     }
 
+    /// Only the metadata can prove this. A report can refute it, but never replaces it.
     fn is_complete(&self) -> bool {
         match self.standing {
             Standing::Eligible => self.is_ready(),
-            Standing::InSync => self.is_intact() || self.state == ReplicaState::Unreported,
-            Standing::Restarted => self.is_intact(),
-            Standing::LastLeader | Standing::Unknown | Standing::Lost => false,
+            Standing::InSync => self.is_trusted(),
+            Standing::Restarted | Standing::LastLeader | Standing::Unknown | Standing::Lost => {
+                false
+            }
+        }
+    }
+
+    fn position(&self) -> Option<Position> {
+        self.state.log().map(|log| Position { last_epoch: log.last_epoch(), end: log.end })
+    }
+
+    fn merit(&self) -> Merit {
+        Merit {
+            may_have_records: self.may_have_records(),
+            position: self.position(),
+            is_undamaged: self.is_undamaged(),
+            is_last_leader: self.is_last_leader,
+            standing: self.standing,
+        }
+    }
+
+    fn authority(&self) -> Authority {
+        Authority {
+            is_complete: self.is_complete(),
+            is_last_leader: self.is_last_leader,
+            position: self.position(),
         }
     }
 }
@@ -80,61 +151,60 @@ impl Replica {
 /// `None` if the partition must wait for a replica or an operator. `timeout` is
 /// `corelane.unclean.recovery.timeout.ms`.
 pub(super) fn choose(all: &[Replica], may_be_unclean: bool, timeout: Duration) -> Option<Choice> {
-    let best = best(all)?;
-    // A crashed log that has lost all its files before its first checkpoint looks unwritten.
-    let is_emptied = |it: &Replica| {
-        let logs = it.state.log().zip(best.state.log());
-        logs.is_some_and(|(own, best)| own.start == own.end && own.end < best.end)
-    };
-    let is_complete = all.iter().any(|it| it.is_complete() && !is_emptied(it));
-    let is_loading = all.iter().any(|it| it.state == ReplicaState::Loading);
-    let ready = all.iter().filter(|it| it.is_ready()).count();
-    let unless = |is_certain| if is_certain && !is_loading { Duration::ZERO } else { timeout };
+    let (best, rule) = (best(all)?, rule(all, may_be_unclean)?);
+    let is_any_loading = all.iter().any(Replica::is_loading);
     let loading_timeout = timeout.max(LOADING_TIMEOUT);
-    let has_reference = all.iter().any(|it| it.was_in_sync() && it.is_ready());
-    let mut awaited = all.iter().filter(|it| it.is_kafkas_choice() && !it.is_ready());
-    let is_settled = ready == all.len() && (has_reference || are_comparable(all));
-    let delay = if is_settled || (best.standing >= Standing::InSync && best.is_complete()) {
-        Duration::ZERO
-    } else if is_complete {
-        // A second log can expose a loss that the first one's recovery has not noticed.
-        unless(ready > 1)
-    } else if may_be_unclean {
-        match awaited.any(|it| it.state == ReplicaState::Loading) {
-            true => loading_timeout,
-            false => unless(best.is_intact() || best.state == ReplicaState::Unreported),
+    let delay = match rule {
+        Rule::Complete | Rule::AllCompared => Duration::ZERO,
+        // Kafka would elect that replica, so electing another one now would lose more.
+        Rule::UncleanAllowed if all.iter().any(|it| it.is_kafkas_choice() && it.is_loading()) => {
+            loading_timeout
         }
-    } else if has_reference && awaited.next().is_none() {
-        // Kafka would elect the last leader here, so the wait is limited.
-        if is_loading { loading_timeout } else { timeout }
-    } else {
-        return None;
+        Rule::UncleanAllowed if best.is_trusted() && !is_any_loading => Duration::ZERO,
+        Rule::NobodyAwaited if is_any_loading => loading_timeout,
+        // After a power loss the other brokers are probably starting too, and may have more.
+        Rule::UncleanAllowed | Rule::NobodyAwaited => timeout,
     };
-    Some(Choice { leader: best.id, is_complete, delay })
+    Some(Choice { leader: best.id, is_complete: rule == Rule::Complete, delay })
 }
 
-/// The available replica whose election loses the least. Of equal ones it is the last leader, and
-/// then the first.
+/// The available replica whose election loses the least. Of equal ones it is an undamaged one, then
+/// the last leader, and then the first.
 pub(super) fn best(all: &[Replica]) -> Option<&Replica> {
+    // Of equal elements, `max_by_key` returns the last.
     let ready = || all.iter().rev().filter(|it| it.is_ready());
     let eligible = ready().filter(|it| it.standing == Standing::Eligible);
-    if let Some(eligible) = eligible.max_by_key(|it| !it.is_damaged()) {
+    if let Some(eligible) = eligible.max_by_key(|it| it.is_undamaged()) {
         return Some(eligible);
     }
     // A later epoch alone is no evidence: its leader can have written records that were never
     // committed, and the next one can have committed older records at those offsets.
-    let reference = ready().filter(|it| it.was_in_sync());
-    let reference = reference.max_by_key(|it| (it.is_complete(), it.is_last_leader, position(it)));
+    let reference = ready().filter(|it| it.was_in_sync()).max_by_key(|it| it.authority());
     let base = match reference {
+        // No log can be shown to continue one that is unknown.
         Some(it) if it.state == ReplicaState::Unreported => return reference,
         _ => reference.and_then(|it| it.state.log()),
     };
     let candidates = ready().filter(|it| {
         base.is_none_or(|base| it.state.log().is_some_and(|log| continues(log, base)))
     });
-    candidates.max_by_key(|it| {
-        (it.may_have_records(), position(it), !it.is_damaged(), it.is_last_leader, it.standing)
-    })
+    candidates.max_by_key(|it| it.merit())
+}
+
+fn rule(all: &[Replica], may_be_unclean: bool) -> Option<Rule> {
+    let has_reference = all.iter().any(|it| it.was_in_sync() && it.is_ready());
+    let is_any_awaited = all.iter().any(|it| it.is_kafkas_choice() && !it.is_ready());
+    if all.iter().any(Replica::is_complete) {
+        Some(Rule::Complete)
+    } else if all.iter().all(Replica::is_ready) && (has_reference || are_comparable(all)) {
+        Some(Rule::AllCompared)
+    } else if may_be_unclean {
+        Some(Rule::UncleanAllowed)
+    } else if has_reference && !is_any_awaited {
+        Some(Rule::NobodyAwaited)
+    } else {
+        None
+    }
 }
 
 /// Whether the reports show which log is best.
@@ -143,18 +213,12 @@ fn are_comparable(all: &[Replica]) -> bool {
     rivals.clone().count() <= 1 || rivals.all(|it| it.state.log().is_some())
 }
 
-fn position(replica: &Replica) -> Option<impl Ord + use<>> {
-    replica.state.log().map(|log| (log.last_epoch(), log.end))
-}
-
 fn continues(log: &LogSummary, base: &LogSummary) -> bool {
     log.end >= base.end && base.truncated_by(log) == 0
 }
 
 #[cfg(test)]
 mod tests {
-    use base::{LeaderEpoch, Offset};
-
     use super::*;
 
     /// A standing and a state. A log continues with its epochs as `epoch@start`, and its end.
@@ -226,11 +290,7 @@ mod tests {
         let table = "
             unknown loading, elr intact 0@0 9, elr absent => 2 clean 0
             isr intact 0@0 9, unknown absent => 1 clean 0
-            unknown intact 0@0 1, restarted intact 0@0 9, elr absent => 2 clean 0
-            unknown intact 0@0 11, restarted intact 0@0 9, elr absent => 1 clean 0
-            unknown intact 0@0 11, restarted intact 0, elr absent => none
-            unknown intact 0, restarted intact 0, elr absent => 2 clean 0
-            unknown absent, restarted intact 0@0 9, elr absent => 2 clean 10
+            isr intact 0@0 9, unknown intact 0@0 11, unknown absent => 2 clean 0
             unknown intact 0@0 9, restarted crashed 0@0 9, elr absent => none
             unknown intact 0@0 9, lost crashed 0, elr absent => none
             unknown intact 0@0 9, lost crashed 0, unknown absent => none
@@ -240,6 +300,19 @@ mod tests {
             leader crashed 0@0 9, unknown absent => 1 unclean 10
             isr crashed 0@0 9, unknown absent => 1 unclean 10
             leader crashed 0@0 9, unknown loading => 1 unclean 300";
+        check(false, table);
+    }
+
+    /// Release 0.4.0 reports a log as intact after any clean shutdown, and with `flush.messages=1`.
+    #[test]
+    fn a_report_does_not_make_a_restarted_replica_complete() {
+        let table = "
+            unknown absent, restarted intact 0@0 9, elr absent => none
+            unknown intact 0@0 1, restarted intact 0@0 9, elr absent => none
+            restarted intact 0@0 9, restarted intact 0@0 9, leader absent => none
+            restarted intact 0@0 9, leader crashed 0@0 90 => 2 unclean 0
+            restarted intact 0@0 1@5 9, leader crashed 0@0 90 => 2 unclean 0
+            restarted intact 0@0 9, lost crashed 0, unknown absent => 1 unclean 10";
         check(false, table);
     }
 
@@ -261,7 +334,7 @@ mod tests {
             elr kafka, unknown absent => 1 clean 0
             isr kafka, unknown absent => 1 clean 0
             unknown crashed 0@0 9, leader kafka => 2 unclean 0
-            restarted intact 0@0 9, leader kafka => 1 clean 0
+            restarted intact 0@0 9, leader kafka => 2 unclean 0
             unknown intact 0@0 1, restarted kafka, lost crashed 0 => 2 unclean 0
             unknown intact 0@0 1, unknown kafka, lost crashed 0 => none
             lost crashed 0, lost kafka, unknown kafka => 3 unclean 0";

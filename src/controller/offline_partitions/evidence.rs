@@ -1,67 +1,78 @@
 //! What the active controller has learned about one partition's replicas beyond the metadata.
 
-use base::{NodeId, SortedMap};
+use base::{NodeId, SortedMap, SortedSet, Uuid};
 use metadata::{Image, Partition};
 use protocol::replica_logs::{Integrity, LogSummary, ReplicaState};
 
 use super::choice::{Replica, Standing};
 
-/// A broker's id and epoch. Evidence about a log holds only for the process that opened it.
-pub(super) type Registration = (NodeId, i64);
+/// One process of a broker. Evidence about a log holds only for the process that opened it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Registration {
+    pub(super) broker: NodeId,
+    pub(super) epoch: i64,
+}
+
+/// A partition, with the image that it is from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PartitionView<'a> {
+    pub(super) image: &'a Image,
+    pub(super) partition: &'a Partition,
+}
+
+#[derive(Debug)]
+struct Report {
+    broker_epoch: i64,
+    /// `None` if the log is offline.
+    log: Option<LogSummary>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    /// The reports of the current leader epoch. An offline log has no summary.
-    reports: Vec<(Registration, Option<LogSummary>)>,
-    /// The replicas that would be eligible if they had not crashed.
-    restarted: Vec<Registration>,
-    /// Whether the rules for acknowledgements have changed since the partition was last written.
-    is_reconfigured: bool,
+    /// Each broker's latest report in the current leader epoch.
+    reports: SortedMap<NodeId, Report>,
+    /// The replicas that have left the ISR or the ELR by registering, with that broker epoch.
+    restarted: SortedMap<NodeId, i64>,
     /// The replicas that have lost their logs.
-    lost: Vec<NodeId>,
+    lost: SortedSet<NodeId>,
 }
 
 impl Evidence {
     /// Follows one change of a partition that is offline or below its minimum ISR, and so commits
     /// no records.
-    pub(super) fn on_change(
-        &mut self,
-        (before, old): (&Image, &Partition),
-        (image, new): (&Image, &Partition),
-    ) {
+    pub(super) fn on_change(&mut self, before: PartitionView<'_>, after: PartitionView<'_>) {
+        let (old, new) = (before.partition, after.partition);
+        // A log can have changed under a leader in between.
         if new.leader_epoch != old.leader_epoch {
             self.reports.clear();
         }
+        // A replica that is removed deletes its log, even if it is added again.
         if new.replicas != old.replicas {
             self.restarted.clear();
         }
         let is_listed = |it: &Partition, id| it.isr.contains(&id) || it.elr.contains(&id);
-        for broker in new.replicas.iter().filter_map(|id| image.broker(*id)) {
+        for broker in new.replicas.iter().filter_map(|id| after.image.broker(*id)) {
             let id = broker.id;
-            let has_restarted = before.broker(id).is_some_and(|it| it.epoch != broker.epoch);
-            if has_restarted && image.has_elr() && is_listed(old, id) && !is_listed(new, id) {
-                self.restarted.retain(|it| it.0 != id);
-                self.restarted.push((id, broker.epoch));
+            let has_restarted = before.image.broker(id).is_some_and(|it| it.epoch != broker.epoch);
+            if has_restarted && after.image.has_elr() && is_listed(old, id) && !is_listed(new, id) {
+                self.restarted.insert(id, broker.epoch);
             }
             // A directory that is only offline may return, but this replica has been recreated.
             let left = old.directory_of(id).filter(|it| Some(*it) != new.directory_of(id));
             if left.is_some_and(|it| !broker.has_online_directory(it)) {
-                self.on_lost(id);
+                self.lost.insert(id);
             }
         }
+        // A replica that a leader has in its ISR has fetched its log again.
         self.lost.retain(|id| new.leader == NodeId::NONE || !new.isr.contains(id));
     }
 
-    pub(super) fn on_reconfigured(&mut self) {
-        self.is_reconfigured = true;
-    }
-
     pub(super) fn on_report(&mut self, from: Registration, log: Option<LogSummary>) {
+        // The loss outlasts the report, because the broker's next process finds a valid empty log.
         if log.as_ref().is_some_and(|it| it.integrity == Integrity::Lost) {
-            self.on_lost(from.0);
+            self.lost.insert(from.broker);
         }
-        self.reports.retain(|((id, _), _)| *id != from.0);
-        self.reports.push((from, log));
+        self.reports.insert(from.broker, Report { broker_epoch: from.epoch, log });
     }
 
     /// A replica that has lost its log, but that Kafka or a later controller would still elect.
@@ -70,49 +81,59 @@ impl Evidence {
         candidates.find(|id| self.lost.contains(id))
     }
 
-    /// `silent` has the epoch of each broker that does not report.
+    /// `silent` has the brokers that do not report.
     pub(super) fn replicas(
         &self,
-        image: &Image,
-        partition: &Partition,
-        silent: &SortedMap<NodeId, i64>,
+        view: PartitionView<'_>,
+        silent: &SortedSet<Registration>,
     ) -> Vec<Replica> {
-        let replica = |(&id, &directory)| {
-            let broker = image.broker(id);
-            let registration = (id, broker.map_or(-1, |it| it.epoch));
-            let is_up =
-                broker.is_some_and(|it| it.is_active() && it.has_online_directory(directory));
-            let state = match self.reports.iter().find(|it| it.0 == registration) {
-                _ if !is_up => ReplicaState::Absent,
-                Some((_, log)) => log.clone().map_or(ReplicaState::Absent, ReplicaState::Reported),
-                None if silent.get(&id) == Some(&registration.1) => ReplicaState::Unreported,
-                None => ReplicaState::Loading,
-            };
-            let is_last_leader = partition.last_known_elr == [id] || partition.isr == [id];
-            Replica { id, standing: self.standing(partition, registration), is_last_leader, state }
+        let partition = view.partition;
+        let replica = |(&id, &directory)| Replica {
+            id,
+            standing: self.standing(view, id),
+            is_last_leader: partition.last_known_elr == [id] || partition.isr == [id],
+            state: self.state(view.image, id, directory, silent),
         };
         partition.replicas.iter().zip(&partition.directories).map(replica).collect()
     }
 
-    fn standing(&self, partition: &Partition, registration @ (id, _): Registration) -> Standing {
+    fn state(
+        &self,
+        image: &Image,
+        id: NodeId,
+        directory: Uuid,
+        silent: &SortedSet<Registration>,
+    ) -> ReplicaState {
+        let broker = image.broker(id);
+        let Some(broker) = broker.filter(|it| it.is_active() && it.has_online_directory(directory))
+        else {
+            return ReplicaState::Absent;
+        };
+        let is_silent = silent.contains(&Registration { broker: id, epoch: broker.epoch });
+        match self.reports.get(&id).filter(|it| it.broker_epoch == broker.epoch) {
+            Some(report) => report.log.clone().map_or(ReplicaState::Absent, ReplicaState::Reported),
+            None if is_silent => ReplicaState::Unreported,
+            None => ReplicaState::Loading,
+        }
+    }
+
+    fn standing(
+        &self,
+        PartitionView { image, partition }: PartitionView<'_>,
+        id: NodeId,
+    ) -> Standing {
         if self.lost.contains(&id) {
             Standing::Lost
         } else if partition.elr.contains(&id) {
             Standing::Eligible
         } else if partition.isr.contains(&id) {
             Standing::InSync
-        } else if self.restarted.contains(&registration) && !self.is_reconfigured {
+        } else if image.broker(id).is_some_and(|it| self.restarted.get(&id) == Some(&it.epoch)) {
             Standing::Restarted
         } else if partition.last_known_elr == [id] {
             Standing::LastLeader
         } else {
             Standing::Unknown
-        }
-    }
-
-    fn on_lost(&mut self, id: NodeId) {
-        if !self.lost.contains(&id) {
-            self.lost.push(id);
         }
     }
 }

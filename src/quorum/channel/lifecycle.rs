@@ -375,6 +375,9 @@ impl BrokerLifecycle {
         self.is_in_flight = true;
         self.is_idle = false;
         let Some(broker_epoch) = self.epoch else {
+            if let Some(image) = image {
+                self.log_reporter.on_registering(&self.registration, image);
+            }
             let request =
                 ControllerRequest::new(Purpose::RegisterBroker, self.registration.clone());
             return Some(request.with_timeout(self.request_timeout()));

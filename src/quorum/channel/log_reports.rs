@@ -6,9 +6,9 @@ use std::sync::Arc;
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, ShardId, SortedMap, SortedSet, Token};
 use io_api::{Effects, Tunable};
 use metadata::Image;
-use protocol::UnknownTags;
 use protocol::replica_logs::{LogReport, PARTITIONS_MAX};
-use shard_messages::{LogReports, Message, PartitionKey, Placement, Request};
+use protocol::{BrokerRegistrationRequest, UnknownTags};
+use shard_messages::{LogQuery, LogReports, Message, PartitionKey, Placement, Request};
 
 use crate::params::QuorumParams;
 
@@ -21,6 +21,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct LogReporter {
     node: NodeId,
     page_len: usize,
+    /// See [`LogQuery::is_clean_restart`].
+    is_clean_restart: bool,
     /// The controller's activation offset and this broker's epoch. If either changes, all reports
     /// are due again. `None` while the controller takes none.
     receiver: Option<(Offset, i64)>,
@@ -40,6 +42,7 @@ impl LogReporter {
         Self {
             node: params.config.node_id,
             page_len: PAGE_LEN.count(params.tuning),
+            is_clean_restart: false,
             receiver: None,
             image: Arc::default(),
             queue: VecDeque::new(),
@@ -47,6 +50,17 @@ impl LogReporter {
             awaited: SortedSet::new(),
             ready: Vec::new(),
             sent: 0,
+        }
+    }
+
+    /// Judges the last shutdown as the controller will (KIP-966). A controller of release 0.4.0
+    /// would trust an intact log even after it has rejected the marker's epoch.
+    pub(super) fn on_registering(&mut self, request: &BrokerRegistrationRequest, image: &Image) {
+        let previous = image.broker(self.node);
+        // After a lost response, the image can already show this process.
+        if previous.is_none_or(|it| it.incarnation != request.incarnation_id) {
+            self.is_clean_restart =
+                previous.is_some_and(|it| it.epoch == request.previous_broker_epoch);
         }
     }
 
@@ -108,9 +122,10 @@ impl LogReporter {
                 None => self.queue.push_back(next),
             }
         }
-        for (owner, logs) in by_owner {
+        for (owner, wanted) in by_owner {
             self.awaited.insert(owner);
-            let body = Request::LogReports(logs);
+            let query = LogQuery { wanted, is_clean_restart: self.is_clean_restart };
+            let body = Request::LogReports(Box::new(query));
             effects.request(owner, Message::Request { id: Token::from_bits(0), body });
         }
     }

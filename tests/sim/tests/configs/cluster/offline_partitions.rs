@@ -1,6 +1,6 @@
 //! The election of a partition whose replicas have all been down.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::NodeId;
 use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -36,6 +36,46 @@ fn crash_the_isr(cluster: &mut Cluster, crash: Crash) {
     }
 }
 
+fn set_elr(cluster: &mut Cluster, has_elr: bool) {
+    let feature_updates = vec![FeatureUpdateKey {
+        feature: "eligible.leader.replicas.version".into(),
+        max_version_level: has_elr.into(),
+        upgrade_type: 2,
+        ..Default::default()
+    }];
+    cluster.call(1, &UpdateFeaturesRequest { feature_updates, ..Default::default() });
+    assert_eq!(cluster.image().has_elr(), has_elr);
+}
+
+/// Writes three records to all replicas, and returns the files that node 1 had after the first.
+fn copy_after_one_record(
+    cluster: &mut Cluster,
+    topic: Configs<'_>,
+    is_stopped: bool,
+) -> Vec<(PathBuf, Vec<u8>)> {
+    cluster.create_topic("t", &[2, 0, 1], topic);
+    cluster.write("t", ("a", None));
+    if is_stopped {
+        cluster.stop(1);
+    }
+    let disk = cluster.world().disk(1);
+    let read = |path: PathBuf| Some((path.clone(), disk.peek(&path)?.to_vec()));
+    let copy = disk.files().into_iter().filter_map(read).collect();
+    if is_stopped {
+        start(cluster, &[1]);
+        cluster.wait_until("all are in sync", |it| it.partition("t", 0).isr.len() == 3);
+    }
+    cluster.write("t", ("b", None));
+    cluster.write("t", ("c", None));
+    copy
+}
+
+fn restore(cluster: &mut Cluster, copy: &[(PathBuf, Vec<u8>)]) {
+    let disk = cluster.world().disk(1);
+    disk.files().iter().for_each(|path| disk.uninstall(path));
+    copy.iter().for_each(|(path, bytes)| disk.install(path, bytes));
+}
+
 fn replace_disk(cluster: &mut Cluster, node: usize) {
     cluster.world().disk(node).uninstall(Path::new(FIRST_DIRECTORY));
     cluster.runner.format(node);
@@ -68,14 +108,7 @@ fn assert_elected_with_all_records(cluster: &mut Cluster, leader: usize) {
 fn neither_an_empty_last_leader_nor_a_stale_replica_is_elected() {
     for has_elr in [true, false] {
         let mut cluster = with_stale_replica(&[], SYNCED);
-        let feature_updates = vec![FeatureUpdateKey {
-            feature: "eligible.leader.replicas.version".into(),
-            max_version_level: has_elr.into(),
-            upgrade_type: 2,
-            ..Default::default()
-        }];
-        cluster.call(1, &UpdateFeaturesRequest { feature_updates, ..Default::default() });
-        assert_eq!(cluster.image().has_elr(), has_elr);
+        set_elr(&mut cluster, has_elr);
         crash_the_isr(&mut cluster, Crash::PowerLoss);
         replace_disk(&mut cluster, 2);
         start(&mut cluster, &[0, 2]);
@@ -103,22 +136,44 @@ fn a_log_that_was_removed_after_a_clean_stop_stays_ineligible_across_restarts() 
 }
 
 #[test]
-fn a_synced_topic_does_not_wait_for_its_last_leader() {
-    let mut cluster = with_stale_replica(&[], SYNCED);
-    crash_the_isr(&mut cluster, Crash::PowerLoss);
-    start(&mut cluster, &[0, 1]);
-    assert_elected_with_all_records(&mut cluster, 1);
+fn a_broker_from_a_backup_or_a_snapshot_does_not_replace_the_last_leader() {
+    for (is_stopped_for_the_copy, topic) in [(true, UNSYNCED), (false, SYNCED)] {
+        let mut cluster = Cluster::with_brokers(4, &[]);
+        let copy = copy_after_one_record(&mut cluster, topic, is_stopped_for_the_copy);
+        cluster.stop(0);
+        crash_the_isr(&mut cluster, Crash::Kill);
+        restore(&mut cluster, &copy);
+        start(&mut cluster, &[0, 1]);
+        assert_eq!(time_to_leader(&mut cluster), None);
+        start(&mut cluster, &[2]);
+        assert_elected_with_all_records(&mut cluster, 2);
+    }
+}
+
+#[test]
+fn without_elr_only_the_marker_of_the_previous_process_spares_the_wait_for_other_replicas() {
+    for is_restored in [false, true] {
+        let mut cluster = Cluster::with_brokers(4, &[]);
+        set_elr(&mut cluster, false);
+        let copy = copy_after_one_record(&mut cluster, &[], true);
+        [0, 2, 1].into_iter().for_each(|node| cluster.stop(node));
+        if is_restored {
+            restore(&mut cluster, &copy);
+        }
+        start(&mut cluster, &[1]);
+        cluster.run_ms(1_000);
+        assert_eq!(cluster.partition("t", 0).leader == NodeId::NONE, is_restored);
+        start(&mut cluster, &[2, 0]);
+        assert_elected_with_all_records(&mut cluster, if is_restored { 2 } else { 1 });
+    }
 }
 
 #[test]
 fn without_proof_a_partition_waits_and_an_unclean_election_takes_the_best_log() {
-    for (is_synced_afterwards, fails_over) in [(false, false), (true, false), (true, true)] {
-        let mut cluster = with_stale_replica(&[], UNSYNCED);
+    for (topic, fails_over) in [(UNSYNCED, false), (SYNCED, false), (SYNCED, true)] {
+        let mut cluster = with_stale_replica(&[], topic);
         crash_the_isr(&mut cluster, Crash::Kill);
         start(&mut cluster, &[0]);
-        if is_synced_afterwards {
-            cluster.alter(Entity::Topic("t"), &[("flush.messages", "1")]);
-        }
         if fails_over {
             cluster.stop(CONTROLLER);
             cluster.start(CONTROLLER);
