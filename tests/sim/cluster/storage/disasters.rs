@@ -33,6 +33,7 @@ impl StorageRun {
         let disk = self.env.world.disk(node);
         DIRECTORIES.iter().for_each(|directory| disk.uninstall(Path::new(directory)));
         self.workload.plan.node(node).format(disk, &mut random);
+        self.workload.false_alarms.is_damage_injected = true;
         self.workload.clients.ledger.on_disk_replaced(node);
     }
 
@@ -54,6 +55,8 @@ impl StorageRun {
     /// names, and are deleted. The model has ended, so only the store's objects are checked.
     pub(super) fn restore_metadata(&mut self, backup: Backup) -> Result<(), Violation> {
         self.env.world.note(format_args!("step restoring the metadata"), &[]);
+        // The logs now have leader epochs that the metadata rules out.
+        self.workload.false_alarms.is_damage_injected = true;
         self.workload.clients.ledger.restored_at = Some(self.now());
         self.events_max = self.env.world.trace().count() + RESTORE_EVENTS_MAX;
         for (node, files) in backup.iter().enumerate() {

@@ -124,6 +124,9 @@ impl Generator {
         };
         let mut setup = Setup { is_tiered, is_journaled, ..setup(&mut rng, topics.len()) };
         setup.is_synced |= is_journaled;
+        // The scrub would otherwise check no segment within a run.
+        let scrubs = random.fork("scrub").chance(50);
+        setup.settings.extend(scrubs.then(|| ("corelane.log.scrub.interval.ms", "500".to_owned())));
         let mut steps = Vec::new();
         if is_tiered {
             steps.extend(rng.chance(15).then_some(Step::BackUpMetadata));

@@ -16,6 +16,7 @@
 //! | `replays` | checks that journals restore no removed batch |
 //! | `elections` | decides which elections may lose records |
 //! | `storage_errors` | checks that KAFKA_STORAGE_ERROR has a cause |
+//! | `false_alarms` | checks that no node reports damage that no step has caused |
 //! | `bucket`, `disasters` | check that the store keeps its objects, and try to make it lose some |
 
 mod admin;
@@ -24,6 +25,7 @@ mod disasters;
 mod draw;
 mod durability;
 mod elections;
+mod false_alarms;
 mod inspector;
 mod ledger;
 mod model;

@@ -10,6 +10,7 @@ use sim_driver::Crash;
 
 use super::bucket::Bucket;
 use super::durability;
+use super::false_alarms::FalseAlarms;
 use super::ledger::{Depth, Ledger};
 use super::model::identity;
 use super::observer::Observer;
@@ -42,6 +43,7 @@ pub(super) struct Storage {
     pub(super) batches: u32,
     /// The metadata that the end of the run restores.
     pub(super) backup: Option<Backup>,
+    pub(super) false_alarms: FalseAlarms,
     bucket: Bucket,
     polls: Timers<()>,
 }
@@ -59,6 +61,7 @@ impl Storage {
             has_failed: [false; BROKERS],
             batches: 0,
             backup: None,
+            false_alarms: FalseAlarms::watch(),
             bucket: Bucket::default(),
             polls,
         }
@@ -98,6 +101,7 @@ impl Workload<Message> for Storage {
                     ledger.inspect(node, topic, Depth::Everything);
                 }
             }
+            Event::Tick => self.false_alarms.check(&env.world)?,
             Event::Fault(fault) => ledger.causes.on_fault(now, fault),
             Event::Exited(node, Some(Crash::Kill)) => {
                 ledger.on_broker_event(node, coverage::Event::Kill);
