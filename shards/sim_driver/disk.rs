@@ -140,6 +140,24 @@ impl Disk {
         files
     }
 
+    /// A snapshot of the frozen file system, which has every write so far and no open files.
+    pub fn snapshot(&self) -> Self {
+        let copy = |node: &Node| match node {
+            Node::File { content, modified_ms, .. } => Node::File {
+                content: Content::durable(content.bytes().to_vec()),
+                open: Weak::new(),
+                modified_ms: *modified_ms,
+            },
+            Node::Directory { live, modified_ms, .. } => Node::Directory {
+                live: live.clone(),
+                durable: live.clone(),
+                modified_ms: *modified_ms,
+            },
+        };
+        let nodes = self.nodes.iter().map(|(inode, node)| (*inode, copy(node))).collect();
+        Self { nodes, pending: Vec::new(), ..*self }
+    }
+
     /// Sets the size of the disk. Writes beyond it fail with ENOSPC.
     pub fn set_capacity_bytes(&mut self, capacity_bytes: u64) {
         self.capacity_bytes = capacity_bytes;
@@ -357,7 +375,8 @@ impl Disk {
         Ok(entries.iter().map(describe).collect())
     }
 
-    pub(crate) fn space(&self) -> Space {
+    /// The size of the disk and its free space.
+    pub fn space(&self) -> Space {
         Space { total_bytes: self.capacity_bytes, usable_bytes: self.free_bytes() }
     }
 

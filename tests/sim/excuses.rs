@@ -55,8 +55,6 @@ pub enum Excuse {
     NoCopyLeft,
     /// The only replica with a batch was absent from an unclean election, and has set it aside.
     SetAside,
-    /// The same after an election that trusted a synced log, whose lost end looked like a crash.
-    UnnoticedLoss,
     /// The store loses an object whose copy was never recorded as finished.
     UnfinishedCopy,
     /// The store loses an object whose records are in other objects.

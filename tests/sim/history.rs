@@ -270,6 +270,8 @@ pub struct Counts {
     pub excuses: crate::excuses::ExcuseCounts,
     /// Brokers that got empty disks.
     pub disks_replaced: u64,
+    /// Brokers that were taken down during a repair.
+    pub repairs_interrupted: u64,
     /// Objects that stayed in the store after the metadata was restored.
     pub objects_orphaned: u64,
     /// Writes of journal replays that restored lost bytes.
@@ -308,6 +310,7 @@ impl Counts {
         self.event_pairs.add(&other.event_pairs);
         self.excuses.add(&other.excuses);
         self.disks_replaced += other.disks_replaced;
+        self.repairs_interrupted += other.repairs_interrupted;
         self.restored_writes += other.restored_writes;
         self.objects_orphaned += other.objects_orphaned;
     }

@@ -60,7 +60,7 @@ struct Arguments {
     /// Run clusters whose nodes all ask for a safe stop at once.
     #[arg(long, group = "workload")]
     restarts: bool,
-    /// Run clusters in which one broker has a bad disk, clock or kernel.
+    /// Run clusters with bad disks, wrong clocks and brokers that return from a backup.
     #[arg(long, group = "workload")]
     damage: bool,
     /// Run clusters in which one broker is sick, with a bound on each write's wait.
@@ -178,6 +178,9 @@ fn main() -> ExitCode {
     if failures > 0 {
         println!("seeds {}..{}: {failures} of {runs} failed", seeds.start, seeds.end);
         return ExitCode::FAILURE;
+    }
+    if arguments.damage {
+        println!("{} repairs interrupted", total.repairs_interrupted);
     }
     if arguments.tiering {
         let Counts { store, disks_replaced, objects_orphaned, .. } = total;

@@ -57,7 +57,7 @@ pub enum Focus {
     /// All nodes ask for a safe stop at once, also with its own seeds.
     #[value(skip)]
     Restarts,
-    /// One broker has a bad disk, clock or kernel, also with its own seeds.
+    /// Bad disks, wrong clocks and restored brokers, also with its own seeds.
     #[value(skip)]
     Damage,
     /// One broker is sick but has not exited, or all restart in turn, also with its own seeds.

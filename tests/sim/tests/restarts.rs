@@ -33,7 +33,7 @@ fn checks_that_reserve_no_turn_cause_an_outage() {
 /// Two seeds of each kind. `cargo xtask sim --damage` runs more.
 #[test]
 fn one_damaged_replica_destroys_no_record() {
-    for seed in 0..12 {
+    for seed in 0..20 {
         match run_with(Focus::Damage, Options { seed, ..Options::default() }).outcome {
             Ok(counts) => assert!(counts.read > 0, "{counts}"),
             Err(violation) => {

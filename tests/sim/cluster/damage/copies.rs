@@ -10,17 +10,22 @@ use sim_driver::Disk;
 use super::{PARTITIONS, TOPIC};
 use crate::journal;
 
-/// A batch at its place in a log. The batches of a run have different checksums.
+/// A batch at its place in a log. Its checksum would not identify it, because that covers the
+/// `LogAppendTime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stored {
     pub(super) partition: i32,
     pub(super) offset: i64,
-    pub(super) crc: u32,
+    /// The batches of a run are numbered, and each value consists of that number.
+    pub(super) number: u64,
 }
 
 impl Stored {
     pub(super) fn of(partition: i32, batch: &Batch) -> Self {
-        Self { partition, offset: batch.header().base_offset.0, crc: batch.header().crc }
+        // Only the count of its headers follows the last record's value.
+        let value = batch.bytes().split_last().and_then(|(_, rest)| rest.last_chunk());
+        let number = value.copied().map_or(u64::MAX, u64::from_be_bytes);
+        Self { partition, offset: batch.header().base_offset.0, number }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use base::Random;
+use sim_driver::{Disk, Exit};
 
 use super::copies::segments;
 use super::incident::{Damage, Incident};
@@ -10,17 +11,17 @@ use super::{DamageRun, PARTITIONS};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::Plan;
 use crate::node::{FIRST_DIRECTORY, Node, SECOND_DIRECTORY};
-
-const DAY_MS: i64 = 86_400_000;
+use crate::violation::Violation;
 
 impl DamageRun {
-    /// Returns the partitions whose logs now look as if a crash had ended them earlier.
+    /// `copy` is the disk that a backup or a snapshot restores.
     pub(super) fn damage(
         &mut self,
         plan: &Plan,
         incident: &Incident,
+        copy: Option<Disk>,
         rng: &mut Random,
-    ) -> Vec<i32> {
+    ) {
         let (node, world) = (incident.victim, &mut self.env.world);
         match incident.damage {
             Damage::ReplacedDisk => {
@@ -36,30 +37,32 @@ impl DamageRun {
                 self.reconfigure(node, plan.node_with_one_directory(node));
             }
             Damage::RemovedSegments => {
-                return PARTITIONS.filter(|it| self.remove_segments(node, *it, rng)).collect();
+                PARTITIONS.for_each(|it| self.remove_segments(node, it, rng))
             }
             Damage::FlippedBit => PARTITIONS.for_each(|it| self.flip_bit(node, it, rng)),
-            Damage::WrongClock => world.set_wall_clock(node, pick(rng, &[8, 8, 400, -8]) * DAY_MS),
+            Damage::WrongClock => self.set_wrong_clocks(plan, node, rng),
+            Damage::Sleep => self.sleep(rng),
+            Damage::Backup | Damage::Snapshot => *world.disk(node) = copy.expect("it was copied"),
+            Damage::LostTail => {}
             Damage::ShortReads => {
                 world.disk_faults(node).short_reads_per_million = pick(rng, &[100_000, 1_000_000]);
             }
         }
-        Vec::new()
     }
 
-    /// Corrects the clock and the kernel. The brokers must repair the files.
-    pub(super) fn end_damage(&mut self, node: usize) {
-        self.env.world.set_wall_clock(node, 0);
+    /// Corrects the clocks and the kernel. The brokers must repair the files.
+    pub(super) fn end_damage(&mut self, node: usize, rng: &mut Random) -> Result<(), Violation> {
         self.env.world.disk_faults(node).short_reads_per_million = 0;
+        self.correct_clocks(rng)
     }
 
-    /// Removes the oldest segments, up to all of them, or any single one. Returns whether the log
-    /// has lost its end without a trace, but not its start.
-    fn remove_segments(&mut self, node: usize, partition: i32, rng: &mut Random) -> bool {
+    /// Removes the oldest segments, up to all of them, or any single one.
+    fn remove_segments(&mut self, node: usize, partition: i32, rng: &mut Random) {
+        let has_stopped = self.exit(node) == Some(&Exit::Stopped);
         let world = &mut self.env.world;
         let segments = segments(world.disk(node), partition);
         if segments.is_empty() {
-            return false;
+            return;
         }
         let last = rng.below(segments.len() as u64) as usize;
         let (first, with_indexes) = (pick(rng, &[0, 0, last]), rng.chance(50));
@@ -70,7 +73,11 @@ impl DamageRun {
                 world.disk(node).uninstall(&segment.with_extension(extension));
             }
         }
-        with_indexes && first > 0 && last + 1 == segments.len()
+        // After a crash, that file can be the only evidence of the first segments.
+        if first == 0 && has_stopped && rng.chance(60) {
+            world.note(format_args!("step n{node} loses the epochs of {partition}"), &[]);
+            world.disk(node).uninstall(&segments[0].with_file_name("leader-epoch-checkpoint"));
+        }
     }
 
     fn flip_bit(&mut self, node: usize, partition: i32, rng: &mut Random) {

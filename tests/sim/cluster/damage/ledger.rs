@@ -1,9 +1,10 @@
 //! The rule: an acknowledged record stays readable, or is reported and recoverable, while any
 //! replica holds it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::BROKERS;
+use super::clocks::Clocks;
 use super::copies::Stored;
 use crate::excuses::{Excuse, Excuses};
 use crate::history::Counts;
@@ -11,14 +12,15 @@ use crate::violation::{Violation, ensure};
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// The acknowledged batches that are neither deleted nor excused, with their numbers.
-    pub(super) acknowledged: BTreeMap<Stored, u64>,
+    /// The acknowledged batches that are neither deleted nor excused.
+    pub(super) acknowledged: BTreeSet<Stored>,
     /// The number of the next batch.
     pub(super) next_batch: u64,
     /// The highest offset of a DeleteRecords request. Only the first partition gets those.
     pub(super) trimmed_to: i64,
     /// What the readers of the current audit have fetched.
     pub(super) readable: BTreeSet<Stored>,
+    pub(super) clocks: Clocks,
     pub(super) excuses: Excuses,
     pub(super) counts: Counts,
 }
@@ -33,8 +35,8 @@ pub(super) struct Census {
     /// Whether all replicas of a topic without `flush.messages=1` have lost power.
     pub(super) lost_unsynced: bool,
     pub(super) absent: Option<usize>,
-    /// The partitions that may get an incomplete leader while that broker is absent, and why.
-    pub(super) elections: BTreeMap<i32, Excuse>,
+    /// The partitions that the operator has elected uncleanly while that broker was absent.
+    pub(super) unclean_elections: Vec<i32>,
 }
 
 impl Ledger {
@@ -44,14 +46,13 @@ impl Ledger {
         census: &Census,
         set_aside: &BTreeSet<Stored>,
     ) -> Result<(), Violation> {
-        let missing = self.acknowledged.iter().filter(|it| !self.readable.contains(it.0));
-        for (batch, &number) in missing {
-            ensure(number < census.next_batch, || {
+        for batch in self.acknowledged.difference(&self.readable) {
+            ensure(batch.number < census.next_batch, || {
                 format!("lost record: {batch:?} was acknowledged after the damage")
             })?;
             self.excuses.apply(Some(census.excuse(batch, set_aside.contains(batch))?));
         }
-        self.acknowledged.retain(|batch, _| self.readable.contains(batch));
+        self.acknowledged.retain(|batch| self.readable.contains(batch));
         Ok(())
     }
 
@@ -61,7 +62,7 @@ impl Ledger {
         node: usize,
         copies: &BTreeSet<Stored>,
     ) -> Result<(), Violation> {
-        let missing = self.acknowledged.keys().find(|batch| !copies.contains(batch));
+        let missing = self.acknowledged.iter().find(|batch| !copies.contains(batch));
         ensure(missing.is_none(), || format!("not repaired: n{node} lacks {missing:?}"))
     }
 }
@@ -71,13 +72,11 @@ impl Census {
         let holders = BROKERS.into_iter().filter(|node| self.copies[*node].contains(batch));
         let holders: Vec<usize> = holders.collect();
         let broken = |rule| Violation(format!("{rule}: {batch:?} was intact on nodes {holders:?}"));
-        match (&holders[..], self.elections.get(&batch.partition)) {
-            ([], _) if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
-            // An automatic election can also precede a broker that merely starts last.
-            (&[only], Some(&excuse))
-                if self.absent == Some(only) || excuse == Excuse::UnnoticedLoss =>
-            {
-                is_set_aside.then_some(excuse).ok_or_else(|| broken("not set aside"))
+        let was_unclean = self.unclean_elections.contains(&batch.partition);
+        match holders[..] {
+            [] if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
+            [only] if was_unclean && self.absent == Some(only) => {
+                is_set_aside.then_some(Excuse::SetAside).ok_or_else(|| broken("not set aside"))
             }
             _ => Err(broken("lost record")),
         }

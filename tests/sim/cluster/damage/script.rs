@@ -1,26 +1,29 @@
 //! Takes a cluster through the incidents of a seed, and audits it after each.
 
+use std::rc::Rc;
+
 use base::{Duration, PartitionIndex, Random};
 use metadata::{Image, Partition, Resource};
 use protocol::{ElectLeadersRequest, Request};
-use sim_driver::Crash;
+use sim_driver::{Crash, Disk};
 
 use super::clients::{Producer, Reader};
-use super::incident::{Incident, Outage, Scenario, UncleanElection};
+use super::clocks::TOLERANCE_MS;
+use super::incident::{Damage, Incident, Outage, Scenario, UncleanElection};
 use super::ledger::Census;
+use super::observer::Observer;
 use super::{BROKERS, DamageRun, PARTITIONS, TOPIC, copies};
 use crate::cluster::actors::{LatePipeline, Phase, Pipeline, Target, leader};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{Plan, TopicPlan};
 use crate::cluster::requests::{self, CREATE_VERSION};
 use crate::cluster::storage::{UNCLEAN_ELECTION, alter, delete_records, node_id};
-use crate::excuses::Excuse;
 use crate::history::Counts;
 use crate::planted_faults::PlantedFault;
 use crate::violation::{Violation, ensure};
 
 /// How long the cluster may take for something that must happen.
-const DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const DEADLINE: Duration = Duration::from_secs(60);
 /// The interval of repeated requests and of checks that read the disks.
 const POLL: Duration = Duration::from_millis(300);
 const UNCLEAN_ENABLE: &str = "unclean.leader.election.enable";
@@ -30,17 +33,19 @@ pub(super) struct Script<'a> {
     pub(super) plan: &'a Plan,
     pub(super) scenario: &'a Scenario,
     pub(super) rng: Random,
+    pub(super) observer: Rc<Observer>,
     pub(super) planted: Option<PlantedFault>,
 }
 
 impl Script<'_> {
     pub(super) fn execute(&mut self) -> Result<Counts, Violation> {
         self.run.start_nodes(self.plan);
+        self.observer.install(self.run);
         self.create_topic()?;
         for incident in &self.scenario.incidents {
-            let is_synced = self.scenario.is_synced;
-            self.run_incident(incident)
-                .map_err(|it| Violation(format!("{it}; synced: {is_synced}, {incident:?}")))?;
+            let Scenario { is_synced, is_nearly_full, .. } = self.scenario;
+            let scene = format!("synced: {is_synced}, nearly full: {is_nearly_full}, {incident:?}");
+            self.run_incident(incident).map_err(|it| Violation(format!("{it}; {scene}")))?;
         }
         self.run.stop_nodes(self.plan)?;
         let ledger = self.run.workload.ledger();
@@ -55,20 +60,31 @@ impl Script<'_> {
             min_isr: 2,
             is_synced: self.scenario.is_synced,
             record_bytes: None,
-            segment_bytes: pick(&mut self.rng, &[800, 800, 1_500, 1 << 20]),
+            segment_bytes: match self.scenario.is_nearly_full {
+                // The ballast fills a sealed segment, or stays in the active one.
+                true => pick(&mut self.rng, &[560_000, 1 << 20]),
+                false => pick(&mut self.rng, &[800, 800, 1_500, 1 << 20]),
+            },
         };
         let request = requests::create_topic(TOPIC, topic);
         self.request("no topic", CREATE_VERSION, &request, |it| it.topic_id(TOPIC).is_some())?;
         if self.planted == Some(PlantedFault::ElectsWithoutEvidence) {
             self.configure(UNCLEAN_ENABLE, "true")?;
         }
-        // A leader whose clock is behind would reject the records.
-        self.configure("message.timestamp.after.max.ms", &i64::MAX.to_string())
+        if self.scenario.has_append_times {
+            self.configure("message.timestamp.type", "LogAppendTime")?;
+        }
+        self.configure("message.timestamp.before.max.ms", &TOLERANCE_MS.to_string())?;
+        self.configure("message.timestamp.after.max.ms", &TOLERANCE_MS.to_string())
     }
 
     fn run_incident(&mut self, incident: &Incident) -> Result<(), Violation> {
         self.run.workload.enter(Phase::Faults);
+        if self.scenario.is_nearly_full {
+            self.prepare_small_disk(incident.victim)?;
+        }
         PARTITIONS.for_each(|it| self.run.workload.spawn(Producer::new(it)));
+        let copy = self.back_up(incident)?;
         self.await_writes(30)?;
         if incident.trims {
             self.trim();
@@ -81,17 +97,26 @@ impl Script<'_> {
             self.await_writes(12)?;
         }
         self.note(&format!("{incident:?}"));
-        let mut census = self.strike(incident)?;
-        self.restart(incident.absent)?;
+        if self.scenario.is_nearly_full {
+            self.shrink_disk(incident.victim);
+        }
+        let mut census = self.strike(incident, copy)?;
+        let mut interruption = incident.interruption;
+        self.restart(incident.absent, interruption.take_if(|it| Some(it.node) != incident.absent))?;
         if let Some(absent) = incident.absent {
             self.run.run_for(Duration::from_millis(1_000 + self.rng.below(3_000)))?;
             if let Some(election) = incident.election {
-                let elected = self.elect_uncleanly(election)?;
-                census.elections.extend(elected.into_iter().map(|it| (it, Excuse::SetAside)));
+                census.unclean_elections = self.elect_uncleanly(election)?;
                 self.run.run_for(Duration::from_millis(self.rng.below(1_000)))?;
             }
             self.note(&format!("n{absent} returns"));
-            self.restart(None)?;
+            self.restart(None, interruption)?;
+        }
+        if self.scenario.is_nearly_full {
+            self.grow_disk(incident.victim)?;
+        } else if incident.damage == Damage::WrongClock {
+            // The nodes need some seconds to compare their clocks.
+            self.await_writes(40)?;
         }
         self.audit(incident.victim, &census)
     }
@@ -99,9 +124,9 @@ impl Script<'_> {
     /// Deletes the older half of the first partition.
     fn trim(&mut self) {
         let acknowledged = &mut self.run.workload.ledger.acknowledged;
-        let own = Vec::from_iter(acknowledged.keys().filter(|it| it.partition == 0));
+        let own = Vec::from_iter(acknowledged.iter().filter(|it| it.partition == 0));
         let offset = own.get(own.len() / 2).map_or(0, |it| it.offset);
-        acknowledged.retain(|it, _| it.partition != 0 || it.offset >= offset);
+        acknowledged.retain(|it| it.partition != 0 || it.offset >= offset);
         let trimmed_to = &mut self.run.workload.ledger.trimmed_to;
         *trimmed_to = offset.max(*trimmed_to);
         let request = delete_records(TOPIC, offset);
@@ -110,59 +135,23 @@ impl Script<'_> {
     }
 
     /// Causes the outage and the damage.
-    fn strike(&mut self, incident: &Incident) -> Result<Census, Violation> {
+    fn strike(&mut self, incident: &Incident, copy: Option<Disk>) -> Result<Census, Violation> {
         self.run.run_for(Duration::from_micros(self.rng.below(100_000)))?;
-        match incident.outage {
-            Outage::None => {}
-            Outage::Victim(crash) => self.take_down(incident.victim, crash)?,
-            Outage::PowerLoss => (0..self.run.node_count())
-                .try_for_each(|it| self.run.crash(it, Crash::PowerLoss))?,
-        }
-        if let Some(absent) = incident.absent {
-            self.run.crash(absent, Crash::Kill)?;
-        }
-        let shortened = self.run.damage(self.plan, incident, &mut self.rng);
-        let has_crashed = matches!(incident.outage, Outage::PowerLoss | Outage::Victim(Some(_)));
-        let unnoticed = shortened.into_iter().filter(|_| has_crashed && self.scenario.is_synced);
+        self.cause_outage(incident)?;
+        self.run.damage(self.plan, incident, copy, &mut self.rng);
         let trimmed_to = self.run.workload.ledger().trimmed_to;
-        let all_lost_power = incident.outage == Outage::PowerLoss;
-        let victim_lost_power = incident.outage == Outage::Victim(Some(Crash::PowerLoss));
         let copies = BROKERS.map(|node| {
-            let has_lost_power = all_lost_power || victim_lost_power && node == incident.victim;
-            copies::in_logs(self.run.env.world.peek_disk(node), trimmed_to, has_lost_power)
+            let is_snapshot = node == incident.victim && incident.damage == Damage::Snapshot;
+            let needs_journals = incident.has_lost_power(node) || is_snapshot;
+            copies::in_logs(self.run.env.world.peek_disk(node), trimmed_to, needs_journals)
         });
+        let all_lost_power = incident.outage == Outage::All(Crash::PowerLoss);
         Ok(Census {
             copies,
             next_batch: self.run.workload.ledger().next_batch,
             lost_unsynced: all_lost_power && !self.scenario.is_synced,
             absent: incident.absent,
-            elections: unnoticed.map(|it| (it, Excuse::UnnoticedLoss)).collect(),
-        })
-    }
-
-    fn take_down(&mut self, node: usize, crash: Option<Crash>) -> Result<(), Violation> {
-        match crash {
-            Some(crash) => self.run.crash(node, crash),
-            None => self.run.stop(&[node], DEADLINE),
-        }
-    }
-
-    /// Starts the nodes that are down in a random order, and waits for their new registrations.
-    fn restart(&mut self, except: Option<usize>) -> Result<(), Violation> {
-        let before = self.run.env.image();
-        let mut down = Vec::from_iter(0..self.run.node_count());
-        down.retain(|node| Some(*node) != except && !self.run.env.world.is_running(*node));
-        let brokers = Vec::from_iter(BROKERS.into_iter().filter(|it| down.contains(it)));
-        while !down.is_empty() {
-            self.run.run_for(Duration::from_millis(pick(&mut self.rng, &[60, 60, 300, 2_000])))?;
-            self.run.start(down.swap_remove(self.rng.below(down.len() as u64) as usize))?;
-        }
-        self.expect("a broker does not return", |run| {
-            let image = run.env.image();
-            brokers.iter().map(|node| node_id(*node)).all(|id| {
-                let registrations = image.broker(id).zip(before.broker(id));
-                registrations.is_some_and(|(new, old)| new.epoch != old.epoch && !new.fenced)
-            })
+            unclean_elections: Vec::new(),
         })
     }
 
@@ -194,7 +183,7 @@ impl Script<'_> {
         self.await_full_isrs()?;
         PARTITIONS.into_iter().try_for_each(|index| self.move_leader(index, victim))?;
         self.await_writes(9)?;
-        self.run.end_damage(victim);
+        self.run.end_damage(victim, &mut self.rng)?;
         self.run.workload.enter(Phase::Recovery);
         self.expect("not writable", |run| run.workload.is_idle())?;
         self.run.workload.ledger.readable.clear();
@@ -235,7 +224,7 @@ impl Script<'_> {
     }
 
     /// Repeats a request until the metadata shows its effect.
-    fn request(
+    pub(super) fn request(
         &mut self,
         failure: &str,
         version: i16,
@@ -252,19 +241,19 @@ impl Script<'_> {
         Ok(())
     }
 
-    fn await_writes(&mut self, batches: u64) -> Result<(), Violation> {
+    pub(super) fn await_writes(&mut self, batches: u64) -> Result<(), Violation> {
         let goal = self.run.workload.ledger().counts.acknowledged + batches;
         self.expect("not writable", |run| run.workload.ledger().counts.acknowledged >= goal)
     }
 
-    fn await_full_isrs(&mut self) -> Result<(), Violation> {
+    pub(super) fn await_full_isrs(&mut self) -> Result<(), Violation> {
         self.expect("no full ISR", |run| {
             let image = run.env.image();
             PARTITIONS.filter_map(|it| partition(&image, it)).all(|it| it.isr.len() == 3)
         })
     }
 
-    fn expect(
+    pub(super) fn expect(
         &mut self,
         failure: &str,
         is_done: impl Fn(&DamageRun) -> bool,
@@ -286,13 +275,13 @@ impl Script<'_> {
     }
 
     /// Adds a step to the trace, and to the output of `--log`.
-    fn note(&mut self, step: &str) {
+    pub(super) fn note(&mut self, step: &str) {
         let text = format!("step {step}: {}", self.leaders());
         tracing::info!("{text}");
         self.run.env.world.note(format_args!("{text}"), &[]);
     }
 }
 
-fn partition(image: &Image, index: i32) -> Option<&Partition> {
+pub(super) fn partition(image: &Image, index: i32) -> Option<&Partition> {
     Some(image.topic_by_name(TOPIC)?.partition(PartitionIndex(index))?)
 }

@@ -1,23 +1,31 @@
 //! The nodes of the damage workload.
 
 use base::Random;
+use io_api::Tuning;
 
 use super::{Focus, Plan};
 use crate::cluster::limits::{pick, tuning};
 use crate::node::{FIRST_DIRECTORY, NodeLimits, NodeSpec, RealNode, SECOND_DIRECTORY};
 
 impl Plan {
-    /// Three brokers with two log directories each. They are the voters, or one controller follows.
-    pub(crate) fn for_damage(random: &Random) -> Self {
+    /// Three brokers with two log directories each. They are the voters unless dedicated
+    /// `controllers` follow. With `reserve_bytes`, the plan suits a small disk.
+    pub(crate) fn for_damage(
+        random: &Random,
+        controllers: usize,
+        reserve_bytes: Option<u64>,
+    ) -> Self {
         let mut rng = random.fork("damaged cluster");
-        let are_voters = rng.chance(50);
+        let are_voters = controllers == 0;
         let broker = |_| NodeSpec {
             data_shards: pick(&mut rng, &[1, 1, 2, 3]),
             ..NodeSpec::new(true, are_voters)
         };
-        let controller = (!are_voters).then_some(NodeSpec::new(false, true));
-        let members = (0..3).map(broker).chain(controller).collect();
+        let dedicated = vec![NodeSpec::new(false, true); controllers];
+        let members = (0..3).map(broker).chain(dedicated).collect();
         let tuning = match rng.chance(25) {
+            // A journal would take the space that the workload has left for records.
+            _ if reserve_bytes.is_some() => Tuning::DEFAULT,
             true => crate::journal::tuning(random, u32::MAX),
             false => tuning(random),
         };
@@ -43,6 +51,8 @@ impl Plan {
             // Consumers report no invalid batch, so only the scrub finds some flipped bits.
             ("corelane.log.scrub.interval.ms", pick(&mut rng, &["1000", "4000"])),
         ];
+        let mut settings = Vec::from(settings.map(|(key, value)| (key, value.to_owned())));
+        settings.extend(reserve_bytes.map(|it| ("corelane.log.dir.reserve.bytes", it.to_string())));
         let mut plan = Self::draw(random, Focus::Damage);
         // Tiny packets and constant moves would take most of a run's time.
         let network = &mut plan.faults.network;
@@ -52,7 +62,7 @@ impl Plan {
             limits: NodeLimits { tuning, ..NodeLimits::default() },
             shard_move_interval: plan.shard_move_interval.filter(|it| it.as_secs() > 0),
             directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
-            settings: settings.map(|(key, value)| (key, value.to_owned())).into(),
+            settings,
             ..plan
         }
     }
