@@ -6,9 +6,9 @@
 
 mod address;
 mod blocks;
-mod cluster_time;
 mod compact;
 mod double;
+mod expiry_guard;
 mod hex;
 mod hints;
 mod ids;
@@ -31,9 +31,9 @@ pub mod wire;
 
 pub use address::HostPort;
 pub use blocks::Blocks;
-pub use cluster_time::{AnchoredClock, ClusterTime, ExpiryGuard};
 pub use compact::{CompactSort, order_of};
 pub use double::java_double;
+pub use expiry_guard::{AnchoredClock, ExpiryGuard};
 pub use hex::hex;
 pub use hints::Hints;
 pub use ids::{

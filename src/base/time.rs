@@ -59,8 +59,8 @@ impl std::ops::Add<Duration> for Instant {
 /// Both clocks at the start of a step.
 ///
 /// The wall clock can jump, and the simulator skews it. Timers and timeouts use `mono`; retention,
-/// LogAppendTime and token expiry use `wall_ms`, which a shard corrects by its
-/// [`ClusterTime`](crate::ClusterTime).
+/// LogAppendTime and token expiry use `wall_ms`, which is always the node's own. An
+/// [`ExpiryGuard`](crate::ExpiryGuard) postpones deletions while it is in doubt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic time.

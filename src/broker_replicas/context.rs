@@ -37,7 +37,7 @@ impl<'a> Context<'a> {
 
     /// What must confirm [`Self::now`] before anything is deleted because of its age.
     pub fn expiry_guard(&self) -> ExpiryGuard {
-        self.view.map(|view| view.time.expiry).unwrap_or_default()
+        self.view.map(|view| view.expiry).unwrap_or_default()
     }
 
     /// Sends a request to a shard, which may be this one.

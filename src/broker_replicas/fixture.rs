@@ -69,7 +69,7 @@ impl Fixture {
             setup: setup(settings),
             view: Published {
                 is_obsolete: false,
-                time: Default::default(),
+                expiry: Default::default(),
                 is_electing: false,
                 image: Arc::default(),
                 authorizer: Default::default(),

@@ -90,7 +90,6 @@ impl Shard {
         effects: &'a mut Effects<Message>,
     ) -> (&'a mut Router, Context<'a>) {
         let Self { setup, view, mail, files, router, .. } = self;
-        let now = view.as_ref().map_or(now, |view| view.time.correct(now));
         let (view, image) = (view.as_deref(), view.as_ref().map(|view| &*view.image));
         (router, Context { now, effects, mail, files, setup, view, image, last_topic: None.into() })
     }

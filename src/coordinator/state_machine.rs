@@ -185,6 +185,11 @@ pub struct Turn<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> Turn<'_, M> {
+    /// The date of state that expires by its age, in milliseconds since 1970.
+    pub fn date_ms(&self) -> i64 {
+        self.expiry.date_ms(self.now)
+    }
+
     /// Writes records atomically, in one batch.
     ///
     /// # Errors

@@ -61,7 +61,7 @@ impl Machine for Quorum {
         if self.driver.is_stopped() {
             return;
         }
-        let now = self.driver.observe_clock(now);
+        self.driver.observe_clock(now);
         self.on_event(now, event, effects);
         self.poll_registration(now, effects);
         self.poll_peers(now, effects);
@@ -89,11 +89,11 @@ impl Machine for Quorum {
         held
     }
 
-    fn end_of_turn(&mut self, own: Now, effects: &mut Effects<Message>) {
+    fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
         if self.driver.is_stopped() {
             return;
         }
-        let now = self.driver.observe_clock(own);
+        self.driver.observe_clock(now);
         self.poll_exits(now, effects);
         self.poll_disk_usage(now, effects);
         let next_check = self.poll_health(now.mono, effects);
@@ -106,8 +106,7 @@ impl Machine for Quorum {
             let published = (image, self.publisher.placement());
             self.broker.log_reporter().poll(now.mono, published, effects);
         }
-        // Nodes must be able to log in before they can agree on a new time.
-        self.listeners.authenticate(own, self.publisher.image(), effects);
+        self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {
             effects.push(Effect::Report(Arc::new(self.report(now))));
@@ -481,7 +480,7 @@ impl Quorum {
 
     fn poll_driver(&mut self, now: Now, effects: &mut Effects<Message>) {
         // The first image must not reach the data shards before the verdict that came with it.
-        if self.publisher.set_time(self.driver.clocks().keeper().time()) {
+        if self.publisher.set_expiry(self.driver.clocks().keeper().guard()) {
             self.post(effects);
         }
         while let Some(event) = self.driver.poll(now, effects) {

@@ -83,8 +83,8 @@ pub struct Published {
     pub incarnation: base::Uuid,
     /// Whether the broker was fenced because it cannot apply metadata, so that `image` is obsolete.
     pub is_obsolete: bool,
-    /// The time to use, and what may expire by it.
-    pub time: base::ClusterTime,
+    /// Applies to everything that is deleted because of its age.
+    pub expiry: base::ExpiryGuard,
 }
 
 impl Published {

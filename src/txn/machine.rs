@@ -138,6 +138,8 @@ impl TransactionCoordinator {
         id: &Str,
         next: Option<Transaction>,
     ) -> Result<(), ErrorCode> {
+        // This date decides when the id expires. A transaction's timeout uses the node's own clock.
+        let next = next.map(|it| Transaction { updated_ms: turn.date_ms(), ..it });
         let state = next.as_ref().map_or(State::Dead, |next| next.state);
         let record = record::encode(id, next.as_ref(), cluster_version(turn));
         let bytes = record.key.len() + record.value.as_ref().map_or(0, |value| value.len());

@@ -330,6 +330,7 @@ impl ReplicaManager {
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
         let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
+        logs[token].guard_expiry(cx.expiry_guard());
         let state = self.appender.append(cx.now, logs, partitions, rejections, token, batch);
         self.produces.update(cx, slot, state);
     }

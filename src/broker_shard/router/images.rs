@@ -17,7 +17,7 @@ impl Router {
         let view = cx.view.expect("an image was just published");
         self.background.wake();
         self.repairs.succession.on_metadata(cx.now.mono);
-        self.coordinators.guard_expiry(view.time.expiry);
+        self.coordinators.guard_expiry(view.expiry);
         self.coordinators.update_metadata(cx.now, &view.image);
         for key in old.map(|old| self.handovers.on_metadata(cx, old)).unwrap_or_default() {
             self.coordinators.hold_transactions(key);

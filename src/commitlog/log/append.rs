@@ -154,7 +154,7 @@ impl Log {
             self.roll(now, if fits { end } else { header.base_offset });
         }
         let marker = if header.is_control() { &batch.records() } else { &NO_RECORDS };
-        if let Some(aborted) = self.producers.append(now.wall_ms, header, marker) {
+        if let Some(aborted) = self.producers.append(self.expiry.date_ms(now), header, marker) {
             self.aborted.insert(aborted);
         }
         self.appender.push(&self.segments, &mut self.tail, (batch, header), bytes);
@@ -516,7 +516,7 @@ impl Log {
     pub fn assign_leader_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut LogEffects) {
         let end = self.end_offset();
         if self.config.is_replicated && self.epochs.latest() != Some(epoch) {
-            self.producers.on_elected(now.wall_ms, end);
+            self.producers.on_elected(self.expiry.date_ms(now), end);
         }
         // Recovery keeps an epoch without records only if all records were deleted.
         if end > self.log_start_offset() || end == Offset(0) {

@@ -100,8 +100,15 @@ impl Log {
 /// Retention and segment deletion.
 impl Log {
     /// Limits what retention, compaction and the expiry of producers delete from now on.
+    #[inline]
     pub fn guard_expiry(&mut self, guard: ExpiryGuard) {
         self.expiry = guard;
+    }
+
+    /// The `LogAppendTime` of a batch that is appended now.
+    #[inline]
+    pub fn append_time_ms(&self, now: Now) -> i64 {
+        self.expiry.date_ms(now)
     }
 
     /// Raises the log start offset to `new_start`, and deletes the segments below it. The caller

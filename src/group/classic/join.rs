@@ -69,7 +69,7 @@ impl ClassicGroups {
                 let id = join.member_id.clone();
                 return join.error(turn, id, ErrorCode::UNKNOWN_MEMBER_ID);
             }
-            self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
+            self.groups.insert(group_id.clone(), Group::new(Some(turn.date_ms())));
         }
         self.admit(turn, random, join);
         if is_new {

@@ -66,7 +66,7 @@ impl ClassicGroups {
         group.is_initial = group.state == GroupState::Empty;
         let is_initial = group.is_initial;
         let timeout_ms = group.rebalance_timeout_ms();
-        group.transition(GroupState::PreparingRebalance, turn.now.wall_ms);
+        group.transition(GroupState::PreparingRebalance, turn.date_ms());
         debug_assert!(
             group.members().values().all(|member| member.awaiting_sync.is_none()),
             "no SyncGroup waits during a join phase"
@@ -135,7 +135,7 @@ impl ClassicGroups {
             // No member rejoined. Static members get another join timeout.
             return self.set_join_timeout(turn.now.mono, id);
         }
-        group.next_generation(turn.now.wall_ms);
+        group.next_generation(turn.date_ms());
         group.is_initial = false;
         group.new_member_added = false;
         if group.state == GroupState::Empty {

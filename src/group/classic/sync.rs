@@ -77,7 +77,7 @@ impl ClassicGroups {
             }
         }
         group.assigned_at = turn.position();
-        group.transition(GroupState::Stable, turn.now.wall_ms);
+        group.transition(GroupState::Stable, turn.date_ms());
         log_completion(id, group);
         self.rebalances += 1;
         self.respond_to_syncs(turn, id);

@@ -117,7 +117,7 @@ impl GroupManager {
         turn: &mut Turn<'_, impl Machine>,
         id: &Str,
     ) -> Result<(), ErrorCode> {
-        let group = Group::new(Some(turn.now.wall_ms));
+        let group = Group::new(Some(turn.date_ms()));
         self.replace_with_classic(turn, id, new_group_metadata(id, &group), group)
     }
 

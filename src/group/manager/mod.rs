@@ -126,7 +126,7 @@ impl GroupManager {
     /// Creates the classic group of a consumer that commits without joining.
     pub(crate) fn create_if_absent(&mut self, turn: &Turn<'_, impl Machine>, id: &Str) {
         if self.classic.get(id).is_none() && self.find(id).is_none() {
-            self.classic.insert(turn, id, Group::new(Some(turn.now.wall_ms)));
+            self.classic.insert(turn, id, Group::new(Some(turn.date_ms())));
         }
     }
 

@@ -107,7 +107,7 @@ impl OffsetManager {
                 let key = (name.clone(), partition.partition_index);
                 // Later, the sweep's tombstone would remove the new offset with the stale one.
                 self.remove_if_stale(turn, &commit.group_id, &key);
-                let value = read(topic, partition, turn.now.wall_ms, request.retention_time_ms);
+                let value = read(topic, partition, turn.date_ms(), request.retention_time_ms);
                 commit.accept(key, value)
             });
             result.error_code = checked.err().unwrap_or(ErrorCode::NONE);

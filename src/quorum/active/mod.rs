@@ -354,7 +354,7 @@ impl ActiveController {
                 controller::elect_unclean_leaders(params, image)
             }
             Task::RemoveExpiredTokens => {
-                let guard = driver.clocks().keeper().time().expiry;
+                let guard = driver.clocks().keeper().guard();
                 controller::remove_expired_tokens(image, guard.earliest_ms(now))
             }
         }

@@ -20,7 +20,6 @@ struct Sample {
     clock: AnchoredClock,
     /// Since when the node has reported this clock.
     since: Instant,
-    is_confirmed: bool,
     may_be_delayed: bool,
 }
 
@@ -64,7 +63,7 @@ impl Census {
             let may_be_delayed = is_confirmed
                 && majority.is_some_and(|it| clock < it && !clock.is_within(SKEW_MS_MAX, it))
                 && now.since(since) < REPETITION_TIME;
-            Sample { clock, since, is_confirmed, may_be_delayed }
+            Sample { clock, since, may_be_delayed }
         });
         if known.is_none() || sample.is_some_and(|it| it.since == now) {
             self.recount_at = now;
@@ -117,14 +116,10 @@ impl Census {
             return if members.all(is_heard) { Verdict::Alone } else { Verdict::Pending };
         }
         samples.compact_sort_by_key(|it| it.clock);
-        // The clocks that have not moved since the last majority break a tie.
-        let confirmed = || Vec::from_iter(samples.iter().copied().filter(|it| it.is_confirmed));
         let plausible = samples.iter().find(|it| it.clock.read_ms(now) >= PLAUSIBLE_MS_MIN);
         let earliest = plausible.unwrap_or(&samples[0]).clock;
         // Clocks that were never set can agree with each other, but form no majority.
-        let counts = |it: &AnchoredClock| *it >= earliest;
-        let agreed =
-            majority(&samples).filter(counts).or_else(|| majority(&confirmed()).filter(counts));
+        let agreed = majority(&samples).filter(|it| *it >= earliest);
         agreed.map_or(Verdict::Split(earliest), Verdict::Majority)
     }
 

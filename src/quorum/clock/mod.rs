@@ -1,7 +1,7 @@
 //! Compares this node's wall clock with those of the other nodes (decision 0085).
 //!
 //! Every node reports its clock when it fetches the metadata log. The leader's [`Census`] answers
-//! with a verdict, from which each node's [`Timekeeper`] derives the time that its shards use.
+//! with a verdict, from which each node's [`Timekeeper`] derives the guard for its deletions.
 
 mod census;
 #[cfg(test)]

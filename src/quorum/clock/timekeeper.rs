@@ -1,19 +1,18 @@
-//! Decides which time this node uses, and what may expire by it.
+//! Derives this node's [`ExpiryGuard`] from the leader's verdicts.
 //!
-//! | Last verdict | Time | Expiry |
+//! | Last verdict | Expiry also needs | Dates are not before |
 //! |---|---|---|
-//! | none yet | its own | pauses |
-//! | alone, or a majority that agrees | its own | continues |
-//! | a majority that disagrees | the majority's | pauses, and then needs its own clock too |
-//! | split | the one that it used before | pauses, and then needs the earliest clock too |
+//! | none yet | a verdict, for up to [`PROBATION`] | |
+//! | alone | | |
+//! | majority | the majority's time | the majority's time |
+//! | split | the earliest clock | |
 //!
-//! A pause ends after [`PROBATION`], so that no disk fills for good. When the time in use jumps,
-//! expiry needs the time before the jump too, for as long.
+//! When the time of expiry would jump ahead, it does so only after [`PROBATION`].
 
-use base::{AnchoredClock, ClusterTime, Duration, ExpiryGuard, Instant, Now};
+use base::{AnchoredClock, Duration, ExpiryGuard, Instant, Now};
 use protocol::clocks::ClockReport;
 
-use super::{NOISE_MS, PLAUSIBLE_MS_MIN, SKEW_MS_MAX, Verdict};
+use super::{NOISE_MS, SKEW_MS_MAX, Verdict};
 
 /// Twice the default of `log.retention.check.interval.ms`.
 pub(super) const PROBATION: Duration = Duration::from_secs(600);
@@ -26,12 +25,10 @@ pub(crate) struct Timekeeper {
     verdict: Verdict,
     /// The node's clock when the verdict arrived.
     judged: AnchoredClock,
-    disagrees_since: Option<Instant>,
-    /// The last time in use that was not in doubt.
-    trusted: Option<AnchoredClock>,
-    /// The trusted time before it jumped, and until when it guards the expiry.
-    before_jump: Option<(AnchoredClock, Instant)>,
-    time: ClusterTime,
+    disagrees: bool,
+    /// The clock to which expiry has yet to jump, and when it may.
+    jump: Option<(AnchoredClock, Instant)>,
+    guard: ExpiryGuard,
 }
 
 impl Timekeeper {
@@ -42,20 +39,19 @@ impl Timekeeper {
             started_at: None,
             verdict: Verdict::Pending,
             judged: AnchoredClock::new(own),
-            disagrees_since: None,
-            trusted: None,
-            before_jump: None,
-            time: ClusterTime::default(),
+            disagrees: false,
+            jump: None,
+            guard: ExpiryGuard::Paused,
         }
     }
 
     /// It changes only when a clock does, so it rarely has to be published.
-    pub(crate) fn time(&self) -> ClusterTime {
-        self.time
+    pub(crate) fn guard(&self) -> ExpiryGuard {
+        self.guard
     }
 
     pub(crate) fn disagrees(&self) -> bool {
-        self.disagrees_since.is_some()
+        self.disagrees
     }
 
     /// How far the node's clock is ahead of the verdict's time, or 0 without one.
@@ -95,7 +91,6 @@ impl Timekeeper {
             (_, Verdict::Pending) => return,
             // A failover to a controller that compares no clocks does not make this one right.
             (_, Verdict::Alone) if is_still_outvoted => return,
-            (Verdict::Split(old), Verdict::Split(new)) => Verdict::Split(steady(Some(old), new)),
             _ => verdict,
         };
         self.judged = self.own_clock();
@@ -114,64 +109,57 @@ impl Timekeeper {
     }
 
     fn decide(&mut self) {
-        let (now, own) = (self.own.mono, self.own_clock());
+        let own = self.own_clock();
         // A clock that drifts along the limit must not change sides with every verdict.
-        let limit_ms = if self.disagrees() { SKEW_MS_MAX - NOISE_MS } else { SKEW_MS_MAX };
-        let (clock, disagrees) = match self.verdict {
-            Verdict::Majority(it) if !it.is_within(limit_ms, own) => (it, true),
-            Verdict::Split(_) => (self.time.clock.unwrap_or(own), true),
-            _ => (own, false),
+        let limit_ms = if self.disagrees { SKEW_MS_MAX - NOISE_MS } else { SKEW_MS_MAX };
+        let (earliest, latest, disagrees) = match self.verdict {
+            Verdict::Pending => return,
+            Verdict::Majority(it) if !it.is_within(limit_ms, own) => {
+                (it.min(own), it.max(own), true)
+            }
+            Verdict::Split(it) => (it.min(own), own, true),
+            Verdict::Majority(_) | Verdict::Alone => (own, own, false),
         };
         self.set_disagrees(disagrees);
-        self.before_jump.take_if(|(_, until)| *until <= now);
-        if matches!(self.verdict, Verdict::Alone | Verdict::Majority(_)) {
-            self.trust(clock);
-        }
-        let is_paused = self.disagrees_since.is_some_and(|at| now.since(at) < PROBATION);
-        let expiry = match (self.verdict, self.before_jump) {
-            _ if is_paused => ExpiryGuard::Paused,
-            (Verdict::Pending, _) => ExpiryGuard::Paused,
-            (Verdict::Split(second), _) | (_, Some((second, _))) => {
-                ExpiryGuard::SecondClock(second)
+        self.guard = match self.guard {
+            ExpiryGuard::Between { earliest: old_earliest, latest: old_latest } => {
+                ExpiryGuard::Between {
+                    earliest: steady(old_earliest, self.delay_jump(old_earliest, earliest)),
+                    latest: steady(old_latest, latest),
+                }
             }
-            // The majority may share a faulty time source.
-            _ if own < clock && self.own.wall_ms >= PLAUSIBLE_MS_MIN => {
-                ExpiryGuard::SecondClock(match self.time.expiry {
-                    ExpiryGuard::SecondClock(old) => steady(Some(old), own),
-                    _ => own,
-                })
-            }
-            _ => ExpiryGuard::Off,
+            ExpiryGuard::Off | ExpiryGuard::Paused => ExpiryGuard::Between { earliest, latest },
         };
-        self.time = ClusterTime { clock: Some(steady(self.time.clock, clock)), expiry };
     }
 
-    fn trust(&mut self, clock: AnchoredClock) {
-        let previous = self.trusted.replace(clock);
-        let Some(previous) = previous.filter(|it| !it.is_within(SKEW_MS_MAX, clock)) else {
-            return;
-        };
-        let before = self.before_jump.map_or(previous, |it| it.0);
-        let has_returned = before.is_within(SKEW_MS_MAX, clock);
-        self.before_jump = (!has_returned).then_some((before, self.own.mono + PROBATION));
-        let by_ms = clock.ms_ahead_of(previous);
-        match has_returned {
-            true => tracing::info!(by_ms, "the time is back where it was before its jump"),
-            false => tracing::warn!(by_ms, "the time has jumped; expiry follows in ten minutes"),
+    /// Returns the clock that expiry follows from now on, given that it has followed `old`.
+    fn delay_jump(&mut self, old: AnchoredClock, new: AnchoredClock) -> AnchoredClock {
+        let by_ms = new.ms_ahead_of(old);
+        if by_ms <= SKEW_MS_MAX.cast_signed() {
+            if self.jump.take().is_some() {
+                tracing::info!("the time is back where it was before its jump");
+            }
+            return new;
         }
+        if self.jump.is_none() {
+            tracing::warn!(by_ms, "the time has jumped; expiry follows in ten minutes");
+            self.jump = Some((new, self.own.mono + PROBATION));
+        }
+        // A further jump in the meantime gets a probation of its own afterwards.
+        let due = self.jump.take_if(|(_, at)| *at <= self.own.mono);
+        due.map_or(old, |(clock, _)| clock.min(new))
     }
 
     fn set_disagrees(&mut self, disagrees: bool) {
-        if disagrees == self.disagrees() {
+        if std::mem::replace(&mut self.disagrees, disagrees) == disagrees {
             return;
         }
-        self.disagrees_since = disagrees.then_some(self.own.mono);
         match disagrees {
             true => tracing::error!(
                 ahead_ms = self.skew_ms(),
                 has_majority = self.majority().is_some(),
-                "this node's clock disagrees with other nodes, and nothing expires by it; check \
-                 the time synchronization"
+                "this node's clock disagrees with other nodes, so expiry follows the earlier time; \
+                 check the time synchronization"
             ),
             false => tracing::info!("this node's clock no longer disagrees with other nodes"),
         }
@@ -179,6 +167,6 @@ impl Timekeeper {
 }
 
 /// Keeps `old` if `new` is only another measurement of it.
-fn steady(old: Option<AnchoredClock>, new: AnchoredClock) -> AnchoredClock {
-    old.filter(|it| it.is_within(NOISE_MS, new)).unwrap_or(new)
+fn steady(old: AnchoredClock, new: AnchoredClock) -> AnchoredClock {
+    if old.is_within(NOISE_MS, new) { old } else { new }
 }

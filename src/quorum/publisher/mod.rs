@@ -8,7 +8,7 @@ mod placement;
 use std::sync::Arc;
 
 use acl::Authorizer;
-use base::{ClusterTime, Duration, Instant, LogLevels, NodeId, Offset, ShardId, Token, Uuid};
+use base::{Duration, ExpiryGuard, Instant, LogLevels, NodeId, Offset, ShardId, Token, Uuid};
 use io_api::{Effect, Effects};
 use metadata::{Image, TopicChange};
 use raft::Raft;
@@ -28,7 +28,7 @@ pub(crate) struct Publisher {
     placer: ShardPlacer,
     log_levels: Arc<LogLevels>,
     is_electing: bool,
-    time: ClusterTime,
+    expiry: ExpiryGuard,
     recorder: Recorder,
     /// The leader of the quorum in the previous turn.
     leader: NodeId,
@@ -43,7 +43,7 @@ impl Publisher {
             placer: ShardPlacer::new(params.config.node_id, params.data_shards),
             log_levels: Arc::clone(&params.log_levels),
             is_electing: false,
-            time: ClusterTime::default(),
+            expiry: ExpiryGuard::Off,
             recorder: params.recorder.clone(),
             leader: NodeId::NONE,
         }
@@ -154,8 +154,8 @@ impl Publisher {
     }
 
     /// Returns whether it has changed.
-    pub(crate) fn set_time(&mut self, time: ClusterTime) -> bool {
-        std::mem::replace(&mut self.time, time) != time
+    pub(crate) fn set_expiry(&mut self, guard: ExpiryGuard) -> bool {
+        std::mem::replace(&mut self.expiry, guard) != guard
     }
 
     /// Adds a change of state to the flight recorder.
@@ -184,7 +184,7 @@ impl Publisher {
             broker_epoch,
             incarnation,
             is_obsolete,
-            time: self.time,
+            expiry: self.expiry,
         };
         let published = Arc::new(published);
         for shard in 0..self.data_shards {

@@ -129,10 +129,8 @@ impl RaftDriver {
         &self.clocks
     }
 
-    /// Takes the node's own clocks, and returns the time to use.
-    pub(crate) fn observe_clock(&mut self, own: Now) -> Now {
-        self.clocks.observe(own, &self.raft, self.timeline.applied());
-        self.clocks.keeper().time().correct(own)
+    pub(crate) fn observe_clock(&mut self, now: Now) {
+        self.clocks.observe(now, &self.raft, self.timeline.applied());
     }
 
     pub(crate) fn on_clock_verdict(&mut self, verdict: Verdict) {

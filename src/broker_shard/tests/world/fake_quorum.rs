@@ -89,7 +89,7 @@ impl FakeQuorum {
         for to in (0..self.publish_to).map(ShardId) {
             let published = Published {
                 is_obsolete: false,
-                time: Default::default(),
+                expiry: Default::default(),
                 is_electing: false,
                 image: Arc::clone(&image),
                 authorizer: authorizer.clone(),

@@ -170,7 +170,7 @@ impl Quorum {
             self.published = offset;
             let published = Published {
                 is_obsolete: false,
-                time: Default::default(),
+                expiry: Default::default(),
                 is_electing: false,
                 image: Arc::new(image),
                 authorizer: Default::default(),

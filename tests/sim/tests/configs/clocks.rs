@@ -13,6 +13,7 @@ use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
 use sim::scripted::{Cluster, Configs, batches};
 
 const EIGHT_DAYS_MS: i64 = 8 * 86_400_000;
+const HOUR_MS: i64 = 3_600_000;
 const PROBATION_MS: u64 = 600_000;
 /// Enough for several checks of each kind.
 const CHECKS_MS: u64 = 8_000;
@@ -39,8 +40,11 @@ const CONFIGS: Configs<'static> = &[
     ("transaction.state.log.min.isr", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("transaction.state.log.replication.factor", "1"),
+    // A leader whose clock is behind would refuse the records.
+    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
     ("metadata.max.idle.interval.ms", "0"),
 ];
+const APPEND_TIME: (&str, &str) = ("message.timestamp.type", "LogAppendTime");
 const EVERYTHING: [&str; 7] =
     ["record", "local segment", "remote segment", "tombstone", "producer", "offset", "id"];
 const NOTHING: [&str; 0] = [];
@@ -145,17 +149,17 @@ impl Site {
 }
 
 #[test]
-fn an_outvoted_node_expires_nothing_until_its_clock_is_corrected() {
+fn a_node_whose_clock_is_ahead_expires_by_the_time_of_the_others() {
     for (nodes, restarted) in [(3, 0), (3, 1), (3, 3), (2, 0), (2, 1)] {
         let mut site = Site::start(nodes);
         site.fill();
         site.restart(restarted, EIGHT_DAYS_MS);
-        site.cluster.run_ms(LIFETIME_MS);
         assert_eq!(site.remaining(), EVERYTHING, "{restarted} of {nodes} restarted");
-        assert_eq!(site.reported(), [1]);
+        site.cluster.run_ms(LIFETIME_MS);
+        assert_eq!((site.remaining(), site.reported()), (vec![], vec![1]));
         site.set_clock(0);
-        site.cluster.run_ms(1_000);
-        assert_eq!((site.remaining(), site.reported()), (vec![], vec![]));
+        site.cluster.run_ms(2_000);
+        assert_eq!(site.reported(), [0; 0]);
     }
 }
 
@@ -175,18 +179,78 @@ fn jumps_between_two_comparisons_delete_nothing() {
 }
 
 #[test]
-fn what_is_written_under_a_wrong_clock_gets_its_whole_lifetime_and_no_more() {
-    for (skew_ms, restarted) in [(-EIGHT_DAYS_MS, 0), (-EIGHT_DAYS_MS, 1), (EIGHT_DAYS_MS, 0)] {
-        let mut site = Site::start(3);
-        site.set_clock(skew_ms);
-        site.fill();
-        site.restart(restarted, 0);
-        // The kernel has backdated the file of the local segment, whose records are in the store.
-        let expected = EVERYTHING.into_iter().filter(|it| restarted == 0 || *it != "local segment");
-        assert_eq!(site.remaining(), Vec::from_iter(expected), "{skew_ms}, {restarted}");
-        site.cluster.run_ms(LIFETIME_MS);
-        assert_eq!(site.remaining(), NOTHING, "{skew_ms}, {restarted}");
+fn what_an_outvoted_node_writes_while_it_is_behind_gets_its_whole_lifetime_and_no_more() {
+    let mut site = Site::start(3);
+    site.cluster.create_topic("dated", &[0], &[APPEND_TIME]);
+    site.set_clock(-EIGHT_DAYS_MS);
+    site.write("dated", "fresh", None);
+    site.fill();
+    // Without a restart, expiry would follow the correction only after ten minutes.
+    site.restart(1, 0);
+    // The kernel has backdated the file of the local segment, whose records are in the store.
+    let expected = EVERYTHING.into_iter().filter(|it| *it != "local segment");
+    assert_eq!(site.remaining(), Vec::from_iter(expected));
+    assert_eq!(site.cluster.list_offset("dated", -2), 0);
+    site.cluster.run_ms(LIFETIME_MS);
+    assert_eq!((site.remaining(), site.cluster.list_offset("dated", -2)), (NOTHING.into(), 1));
+}
+
+/// Writes a record with the time of node 0. Returns how far ahead of that the broker has dated it.
+fn write_at_own_time(cluster: &mut Cluster, topic: &str) -> i64 {
+    let (timestamp, mut builder) =
+        (cluster.wall_ms(0), BatchBuilder::new(Offset(0), Compression::None));
+    builder.append(&NewRecord { timestamp, ..Default::default() });
+    let response = cluster.produce(topic, &builder.build());
+    assert_eq!(response.error_code, ErrorCode::NONE, "{topic}");
+    response.log_append_time_ms - timestamp
+}
+
+#[test]
+fn wrong_controllers_refuse_and_backdate_no_record() {
+    let configs = [
+        ("log.message.timestamp.before.max.ms", "3600000"),
+        ("log.retention.ms", "3600000"),
+        ("log.retention.check.interval.ms", "500"),
+        ("log.initial.task.delay.ms", "0"),
+    ];
+    // Only a majority that is ahead changes a date, and three nodes of six are none.
+    for (brokers, skew_hours, date_hours) in [(1, -2, 0), (3, -2, 0), (3, 2, 0), (1, 2, 2)] {
+        let (nodes, controllers) = (0..brokers + 3, brokers..brokers + 3);
+        let specs =
+            Vec::from_iter(nodes.clone().map(|it| NodeSpec::new(it < brokers, it >= brokers)));
+        let configs = || configs.iter().map(|(key, value)| (*key, (*value).to_owned()));
+        let mut cluster =
+            Cluster::of(nodes.map(|it| RealNode::new(&specs, it, &[FIRST_DIRECTORY], configs())));
+        for node in controllers.clone() {
+            cluster.world().set_wall_clock(node, skew_hours * HOUR_MS);
+            cluster.start(node);
+        }
+        cluster.run_ms(5_000);
+        cluster.start_all(brokers);
+        cluster.create_topic("plain", &[0], &[]);
+        cluster.create_topic("dated", &[0], &[APPEND_TIME]);
+        cluster.run_ms(3_000);
+        write_at_own_time(&mut cluster, "plain");
+        let error_ms = write_at_own_time(&mut cluster, "dated") - date_hours * HOUR_MS;
+        assert!(error_ms.abs() < 1_000, "{brokers} brokers, {skew_hours} h: {error_ms} ms");
+        controllers.for_each(|node| cluster.world().set_wall_clock(node, 0));
+        cluster.stop(0);
+        cluster.start_all(brokers);
+        cluster.run_ms(3_000);
+        assert_eq!(["plain", "dated"].map(|it| cluster.list_offset(it, -2)), [0, 0]);
     }
+}
+
+#[test]
+fn a_machine_that_resumes_takes_the_records_of_its_producer_at_once() {
+    let mut cluster = Cluster::single(&[]);
+    cluster.create_topic("plain", &[0], &[]);
+    cluster.create_topic("dated", &[0], &[APPEND_TIME]);
+    cluster.world().set_wall_clock(0, 8 * HOUR_MS);
+    write_at_own_time(&mut cluster, "plain");
+    cluster.run_ms(2_000);
+    cluster.world().set_wall_clock(0, 16 * HOUR_MS);
+    assert!(write_at_own_time(&mut cluster, "dated") >= 0);
 }
 
 #[test]
@@ -254,5 +318,6 @@ fn the_clock_of_a_stopped_broker_delays_expiry_until_it_is_unregistered() {
     cluster.run_ms(PROBATION_MS + LIFETIME_MS);
     assert_eq!(cluster.list_offset("plain", -2), 0);
     cluster.call(0, &protocol::UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+    cluster.run_ms(PROBATION_MS);
     cluster.wait_until("the record expires", |it| it.list_offset("plain", -2) == 1);
 }
