@@ -9,7 +9,7 @@ pub(crate) mod rounds;
 pub(crate) mod spare_cores;
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
-use commitlog::SetAsideFiles;
+use commitlog::{CopyRoom, SetAsideFiles};
 use config::BrokerConfig;
 use network::{ClientTable, LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
@@ -58,6 +58,8 @@ pub struct Budgets {
     pub(crate) logs: LogBudgets,
     /// `corelane.set.aside.bytes`, and the files that use it.
     pub set_aside: SetAsideFiles,
+    /// The space for repairs and set-aside files, by the index of the log directory.
+    pub copy_rooms: Vec<CopyRoom>,
     /// While there are any, a connection runs one Produce request at a time.
     pub kafka_followers: KafkaFollowers,
     /// The memory for requests and responses.
@@ -123,6 +125,7 @@ impl Budgets {
             recorder: recording::Recorder::default(),
             logs: LogBudgets::new(resources),
             set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
+            copy_rooms: (0..resources.log_directories).map(|_| CopyRoom::default()).collect(),
             kafka_followers: KafkaFollowers::default(),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),

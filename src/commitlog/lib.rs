@@ -18,6 +18,7 @@ mod cache_allowance;
 mod checkpoint_format;
 mod cleaner;
 mod config;
+mod copy_room;
 mod damage_record;
 mod deleter;
 mod directory;
@@ -62,6 +63,7 @@ pub use checkpoint_format::{
 };
 pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, KeyPass};
 pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
+pub use copy_room::{CopyKind, CopyRoom, CopySpace, MeasuredSpace};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base::{Locked, SortedMap, TopicPartition};
 use io_api::DirectoryEntry;
 
+use crate::copy_room::{CopyKind, CopyRoom, CopySpace};
 use crate::names;
 
 pub(crate) use transfer::{Origin, Piece, Transfer};
@@ -22,13 +23,20 @@ pub struct SetAsideFile {
     pub name: Arc<str>,
     /// Its size.
     pub bytes: u64,
+    /// The log from which this process has cut the records because of a corrupt batch.
+    pub corrupt_log: Option<TopicPartition>,
 }
 
 impl SetAsideFile {
     /// `None` for any other entry of a log directory.
     pub fn parse(entry: &DirectoryEntry) -> Option<Self> {
         names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
-        Some(Self { name: entry.name.as_str().into(), bytes: entry.length })
+        Some(Self { name: entry.name.as_str().into(), bytes: entry.length, corrupt_log: None })
+    }
+
+    /// Whether its records are known to have been committed.
+    pub fn is_committed(&self) -> bool {
+        self.name.ends_with(names::SET_ASIDE_SUFFIX)
     }
 }
 
@@ -38,6 +46,8 @@ pub struct SetAsideFiles {
     bytes_max: u64,
     /// See [`Self::for_unconfirmed`].
     is_unconfirmed: bool,
+    /// See [`Self::for_corrupt_log`].
+    is_log_corrupt: bool,
     state: Arc<Locked<State>>,
 }
 
@@ -52,9 +62,7 @@ struct Charges {
     files: SortedMap<Arc<str>, u64>,
     committed_files: u64,
     bytes: u64,
-    /// The space that copies may take, once that is measured, and the size of the running ones.
-    room: Option<u64>,
-    copying: u64,
+    room: CopyRoom,
     /// See [`SetAsideFiles::take_new`].
     new: Vec<SetAsideFile>,
 }
@@ -76,13 +84,18 @@ impl Charges {
 impl SetAsideFiles {
     /// `bytes_max` limits the files of all log directories together.
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, is_unconfirmed: false, state: Arc::default() }
+        Self { bytes_max, is_unconfirmed: false, is_log_corrupt: false, state: Arc::default() }
     }
 
     /// The same budget, for records that may never have been committed. Any crash of a leader can
     /// leave such records, so they raise no alert, and fit only into the first half of the limits.
     pub fn for_unconfirmed(&self) -> Self {
         Self { is_unconfirmed: true, ..self.clone() }
+    }
+
+    /// The same budget, for records that follow a corrupt batch. Other replicas may have them.
+    pub(crate) fn for_corrupt_log(self) -> Self {
+        Self { is_log_corrupt: true, ..self }
     }
 
     pub(crate) fn is_unconfirmed(&self) -> bool {
@@ -101,8 +114,8 @@ impl SetAsideFiles {
         self.state.with(|it| it.directories.entry(directory.into()).or_default().set(name, bytes));
     }
 
-    /// Records how much can be copied into a log directory before it refuses other writes.
-    pub fn set_room(&self, directory: &Path, room: Option<u64>) {
+    /// Names the room from which the copies into a log directory reserve their space.
+    pub fn set_room(&self, directory: &Path, room: CopyRoom) {
         self.state.with(|it| it.directories.entry(directory.into()).or_default().room = room);
     }
 
@@ -122,16 +135,17 @@ impl SetAsideFiles {
         now_ms: i64,
     ) -> Option<Reservation> {
         let (base, bytes) = (piece.base, piece.range.len() as u64);
-        let mut copied = if piece.is_movable { 0 } else { bytes };
         let suffix =
             if self.is_unconfirmed { names::UNCONFIRMED_SUFFIX } else { names::SET_ASIDE_SUFFIX };
-        let file = self.state.with(|state| {
+        let (file, space) = self.state.with(|state| {
             let needed =
                 state.directories.values().map(|it| it.bytes).fold(bytes, u64::saturating_add);
             let charges = state.directories.entry(directory.into()).or_default();
-            let has_room =
-                charges.room.is_none_or(|it| copied <= it.saturating_sub(charges.copying));
-            let needed = if has_room { needed } else { u64::MAX };
+            let needs_space = !piece.is_movable
+                && needed <= self.bytes_max
+                && charges.bytes + bytes > charges.room.sheltered_bytes();
+            let space = needs_space.then(|| charges.room.reserve(CopyKind::Last, bytes)).flatten();
+            let needed = if needs_space && space.is_none() { u64::MAX } else { needed };
             let bytes = if needed <= self.bytes_max { bytes } else { 0 };
             let is_half_used = needed > self.bytes_max / 2 || charges.files.len() >= FILES_MAX / 2;
             if charges.files.len() >= FILES_MAX || (self.is_unconfirmed && is_half_used) {
@@ -141,12 +155,11 @@ impl SetAsideFiles {
                 .map(|ms| Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)))
                 .find(|name| !charges.files.contains_key(name))?;
             charges.set(&name, Some(bytes));
-            copied = copied.min(bytes);
-            charges.copying += copied;
             state.reservations += 1;
-            Some(SetAsideFile { name, bytes })
+            let corrupt_log = self.is_log_corrupt.then(|| partition.clone());
+            Some((SetAsideFile { name, bytes, corrupt_log }, space))
         })?;
-        Some(Reservation { files: self.clone(), directory: directory.into(), file, copied })
+        Some(Reservation { files: self.clone(), directory: directory.into(), file, space })
     }
 }
 
@@ -156,11 +169,24 @@ struct Reservation {
     files: SetAsideFiles,
     directory: PathBuf,
     file: SetAsideFile,
-    /// The free space that it takes.
-    copied: u64,
+    /// `None` if the file takes no free space, or only sheltered space.
+    space: Option<CopySpace>,
 }
 
 impl Reservation {
+    /// Reserves the space for a copy of a segment that was to be renamed. Returns whether it fits.
+    fn reserve_space(&mut self) -> bool {
+        let room = |it: &mut State| Some(it.directories.get(&self.directory)?.room.clone());
+        let room = self.files.state.with(room).unwrap_or_default();
+        self.space = room.reserve(CopyKind::Last, self.file.bytes);
+        self.space.is_some()
+    }
+
+    /// Whether live traffic needs the space of the copy.
+    fn must_be_abandoned(&self) -> bool {
+        self.space.as_ref().is_some_and(CopySpace::must_be_abandoned)
+    }
+
     /// The node's reservations, including this one.
     fn concurrency(&self) -> usize {
         self.files.state.with(|state| state.reservations)
@@ -172,8 +198,6 @@ impl Drop for Reservation {
         self.files.state.with(|state| {
             state.reservations -= 1;
             let charges = state.directories.entry(self.directory.clone()).or_default();
-            charges.copying -= self.copied;
-            charges.room = charges.room.map(|it| it.saturating_sub(self.copied));
             charges.new.push(self.file.clone());
         });
     }

@@ -9,6 +9,7 @@ use base::{
     Duration, Instant, Map, Now, Offset, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
     TopicPartition,
 };
+use commitlog::{CopyKind, CopyRoom, CopySpace};
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
 use io_api::{FileEffect, FileOutcome, IoRates, IoSample, Tunable, Tuning};
 use shard_messages::{DiskSpace, PartitionKey};
@@ -82,6 +83,8 @@ pub struct LogSet {
     may_resume_more: bool,
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
+    /// The node's rooms for protective copies, by the index of the log directory.
+    copy_rooms: Vec<CopyRoom>,
     tuning: Tuning,
     /// How often an intact log was found damaged.
     damages: u64,
@@ -129,6 +132,7 @@ impl LogSet {
             scheduler: Scheduler::new(setup),
             may_resume_more: false,
             short: Map::default(),
+            copy_rooms: setup.budgets.copy_rooms.clone(),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -648,6 +652,18 @@ impl LogSet {
     #[inline]
     pub fn space(&self, directory: u16) -> DiskSpace {
         self.short.get(&directory).copied().unwrap_or_default()
+    }
+
+    /// Reserves space for a copy of records that another replica has. `None` if the bytes would not
+    /// leave the margin for live traffic.
+    pub fn reserve_for_copy(&self, directory: u16, bytes: u64) -> Option<CopySpace> {
+        self.copy_rooms[usize::from(directory)].reserve(CopyKind::Replaceable, bytes)
+    }
+
+    /// Whether the copies of [`Self::reserve_for_copy`] must be abandoned, because live traffic
+    /// needs their space.
+    pub fn needs_room(&self, directory: u16) -> bool {
+        self.copy_rooms[usize::from(directory)].needs_room(CopyKind::Replaceable)
     }
 
     /// Returns the logs for which that is a change.

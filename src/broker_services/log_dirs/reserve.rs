@@ -15,11 +15,15 @@ use std::path::PathBuf;
 
 use base::{Duration, Instant};
 use broker_replicas::files::ReserveStep;
+use commitlog::MeasuredSpace;
 use io_api::{FileEffect, FileOutcome, FileRef, Space};
 use shard_messages::DiskSpace;
 
 /// The default reserve is a hundredth of the file system, up to this.
 const DEFAULT_RESERVE_BYTES_MAX: u64 = 1 << 30;
+/// Set-aside files may occupy this fraction of the reserve. They then take no space from records,
+/// so a full disk need not cost the last copy of a few batches.
+const SHELTER_DIVISOR: u64 = 16;
 /// The number of preallocated files, and the limit on their total size.
 const FILES: u8 = 4;
 const FILES_BYTES_MAX: u64 = 64 << 20;
@@ -47,7 +51,8 @@ pub(super) struct Reserve {
     is_low: bool,
     /// The free space above which a full directory returns, as of the last measurement.
     return_bytes: u64,
-    free_bytes: Option<u64>,
+    measured: Option<MeasuredSpace>,
+    set_aside_bytes: u64,
     returned_at: Option<Instant>,
     /// The files that may exist. An earlier process may have left all of them.
     present: u8,
@@ -67,7 +72,8 @@ impl Reserve {
             hold: HOLD_MIN,
             is_low: false,
             return_bytes: 0,
-            free_bytes: None,
+            measured: None,
+            set_aside_bytes: 0,
             returned_at: None,
             present: FILES,
             allocated: 0,
@@ -89,8 +95,14 @@ impl Reserve {
         self.return_bytes
     }
 
-    pub(super) fn free_bytes(&self) -> Option<u64> {
-        self.free_bytes
+    /// The latest measurement, unless it has failed.
+    pub(super) fn measured(&self) -> Option<MeasuredSpace> {
+        self.measured
+    }
+
+    /// Records the size of the directory's set-aside files, for the next measurement.
+    pub(super) fn count_set_aside(&mut self, bytes: u64) {
+        self.set_aside_bytes = bytes;
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -124,6 +136,7 @@ impl Reserve {
             ReserveStep::Measure => match outcome.space() {
                 // Some file systems report no size. The logs notice a failed disk themselves.
                 Ok(Space { total_bytes: 0, .. }) | Err(_) => {
+                    self.measured = None;
                     self.return_if(now, true);
                     interval = SLOW_INTERVAL;
                 }
@@ -144,18 +157,25 @@ impl Reserve {
     fn on_measured(
         &mut self,
         now: Instant,
-        Space { total_bytes, usable_bytes: free }: Space,
+        space @ Space { total_bytes, usable_bytes: free }: Space,
         may_allocate: bool,
     ) -> Option<FileEffect<ReserveStep>> {
         let default = (total_bytes / 100).min(DEFAULT_RESERVE_BYTES_MAX);
         let reserve = self.configured_bytes.unwrap_or(default);
         let file_bytes = reserve.min(FILES_BYTES_MAX) / u64::from(FILES);
         let missing_bytes = file_bytes * u64::from(FILES - self.present);
-        self.return_bytes = reserve.saturating_mul(2).saturating_add(missing_bytes);
-        self.free_bytes = Some(free);
+        let sheltered_bytes = reserve / SHELTER_DIVISOR;
+        let occupied = self.set_aside_bytes.min(sheltered_bytes);
+        self.return_bytes = reserve.saturating_mul(2).saturating_add(missing_bytes) - occupied;
+        self.measured = Some(MeasuredSpace {
+            space,
+            reserve_bytes: reserve,
+            return_bytes: self.return_bytes,
+            sheltered_bytes,
+        });
         let headroom = LOW_HEADROOM_BYTES * if self.is_low { 2 } else { 1 };
         self.is_low = free.saturating_sub(reserve) < headroom;
-        if free < reserve.max(1) && self.held_until.is_none() {
+        if free < (reserve - occupied).max(1) && self.held_until.is_none() {
             self.fill(now);
         }
         if free < file_bytes / 2 && self.present > 0 {
@@ -264,6 +284,18 @@ mod tests {
         {
             disk.free = free;
             assert_eq!((disk.run(2_000), disk.files.len()), (expected, 4), "{free} bytes");
+        }
+    }
+
+    #[test]
+    fn small_set_aside_files_occupy_the_reserve_instead_of_the_space_for_records() {
+        for (set_aside, occupied) in [(1_000, 1_000), (MB, MB / 4)] {
+            let mut disk = Disk::new(None);
+            disk.reserve.count_set_aside(set_aside);
+            disk.free = 4 * MB - occupied;
+            assert_eq!(disk.run(2_000), DiskSpace::Low);
+            disk.free -= 1;
+            assert_eq!(disk.run(2_000), DiskSpace::Full);
         }
     }
 

@@ -1,42 +1,53 @@
-//! Expires the records that are set aside in one log directory, gives them up if that ends a full
-//! disk, and notices when an operator removes them (decision 0084).
+//! Expires the records that are set aside in one log directory, gives them up before they would
+//! fill it, and notices when an operator removes them (decision 0084).
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use base::{Duration, Instant};
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
-use commitlog::SetAsideFile;
+use commitlog::{CopyKind, CopyRoom, SetAsideFile};
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef};
-
-use super::reserve::Reserve;
 
 /// How often a directory is listed while it has such files.
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long retention or an operator can free a full directory by other means.
-const FULL_GRACE: Duration = Duration::from_secs(300);
+/// How long the file system may take to report the space of removed files.
+const FREEING_TIME: Duration = Duration::from_millis(150);
 
 /// It has at most one file effect in flight.
 #[derive(Debug)]
 pub(super) struct SetAsideRetention {
     index: u16,
     path: PathBuf,
+    room: CopyRoom,
     /// Each with the time at which this process learned of it.
     files: Vec<(SetAsideFile, Instant)>,
-    full_since: Option<Instant>,
-    /// What must be freed for a full directory to take records again.
-    lacking_bytes: u64,
     /// `None` while an effect is in flight.
     list_at: Option<Instant>,
+    /// No listing starts earlier. From then on, a lack of space starts one ahead of `list_at`.
+    settled_at: Instant,
     /// At most two for each file.
     queued: VecDeque<FileEffect<()>>,
+}
+
+/// A file that has records. Files are given up in the order of these fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    kind: CopyKind,
+    is_committed: bool,
+    bytes: Reverse<u64>,
+    /// Its position in [`SetAsideRetention::files`].
+    index: usize,
 }
 
 impl SetAsideRetention {
     /// Charges the files of earlier processes to the node's budget.
     pub(super) fn new(cx: &Context<'_>, index: u16, found: Vec<SetAsideFile>) -> Self {
         let (path, now) = (cx.setup.log_directories[usize::from(index)].path.clone(), cx.now.mono);
+        let room = cx.setup.budgets.copy_rooms[usize::from(index)].clone();
+        cx.setup.budgets.set_aside.set_room(&path, room.clone());
         for file in &found {
             cx.setup.budgets.set_aside.set_size(&path, &file.name, Some(file.bytes));
         }
@@ -45,30 +56,19 @@ impl SetAsideRetention {
             tracing::warn!(%directory, files, "found truncated records that were set aside");
         }
         let files = found.into_iter().map(|file| (file, now)).collect();
-        Self {
-            index,
-            path,
-            files,
-            full_since: None,
-            lacking_bytes: 0,
-            list_at: Some(now),
-            queued: VecDeque::new(),
-        }
+        let queued = VecDeque::new();
+        Self { index, path, room, files, list_at: Some(now), settled_at: now, queued }
     }
 
     /// Follows each measurement of the directory's free space, and so needs no timer.
-    pub(super) fn on_measured(&mut self, cx: &mut Context<'_>, reserve: &Reserve) {
-        let (now, is_full) = (cx.now.mono, reserve.state().is_full());
-        let (free, needed) = (reserve.free_bytes(), reserve.return_bytes().saturating_add(1));
-        cx.setup.budgets.set_aside.set_room(&self.path, free.map(|it| it.saturating_sub(needed)));
-        self.lacking_bytes = free.map_or(0, |it| needed.saturating_sub(it));
-        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
-        if self.list_at.is_none_or(|at| now < at) {
-            return;
-        }
+    pub(super) fn on_measured(&mut self, cx: &mut Context<'_>) {
+        let (now, Some(list_at)) = (cx.now.mono, self.list_at) else { return };
         let new = cx.setup.budgets.set_aside.take_new(&self.path);
         self.files.extend(new.into_iter().map(|file| (file, now)));
-        if !self.files.is_empty() {
+        if !self.files.is_empty()
+            && self.settled_at <= now
+            && (list_at <= now || !self.files_to_give_up(cx).is_empty())
+        {
             self.submit(cx, FileEffect::List { token: (), directory: self.path.clone() });
         }
     }
@@ -81,10 +81,13 @@ impl SetAsideRetention {
             }),
             outcome => outcome.done(),
         };
+        self.settled_at = cx.now.mono + FREEING_TIME;
         // The logs notice a failed disk themselves.
         if let Err(cause) = result {
             tracing::warn!(%cause, "cannot maintain the records that are set aside");
-            self.queued.clear();
+            self.settled_at = cx.now.mono + LISTING_INTERVAL;
+            // The other files may still make room.
+            self.queued.pop_front_if(|it| matches!(it, FileEffect::Truncate { .. }));
         }
         match self.queued.pop_front() {
             Some(effect) => self.submit(cx, effect),
@@ -105,36 +108,50 @@ impl SetAsideRetention {
     }
 
     fn queue_removals(&mut self, cx: &Context<'_>) {
-        let needs_space = self.full_since.is_some_and(|it| cx.now.mono.since(it) >= FULL_GRACE);
-        let would_suffice =
-            self.files.iter().map(|it| it.0.bytes).sum::<u64>() >= self.lacking_bytes;
-        let mut wanted_bytes = if needs_space && would_suffice { self.lacking_bytes } else { 0 };
-        self.files.sort_by_key(|(file, _)| std::cmp::Reverse(file.bytes));
-        for (file, since) in &self.files {
-            let has_expired = has_expired(cx, *since);
-            if !has_expired && wanted_bytes.min(file.bytes) == 0 {
-                continue;
-            }
-            wanted_bytes = wanted_bytes.saturating_sub(file.bytes);
-            let (token, path) = ((), self.path.join(&*file.name));
-            self.queued.push_back(FileEffect::Remove {
-                token,
-                path: path.clone(),
-                files: Vec::new(),
-            });
-            let file = path.display();
-            if has_expired {
-                tracing::warn!(%file, "removing expired records that were set aside");
-            } else {
-                tracing::error!(%file, "giving up records that were set aside: the disk is full");
-                // An empty file keeps the alert.
-                self.queued.push_back(FileEffect::Truncate {
-                    token,
-                    file: FileRef::new(path),
-                    length: 0,
-                });
-            }
+        let remove = |path| FileEffect::Remove { token: (), path, files: Vec::new() };
+        for (file, _) in self.files.iter().filter(|(_, since)| has_expired(cx, *since)) {
+            let path = self.path.join(&*file.name);
+            tracing::warn!(file = %path.display(), "removing expired records that were set aside");
+            self.queued.push_back(remove(path));
         }
+        // The expired files may free enough, which the next measurement shows.
+        if !self.queued.is_empty() {
+            return;
+        }
+        for Candidate { kind, bytes: Reverse(bytes), index, .. } in self.files_to_give_up(cx) {
+            let path = self.path.join(&*self.files[index].0.name);
+            let file = path.display();
+            match kind {
+                CopyKind::Replaceable => tracing::warn!(
+                    %file, bytes,
+                    "giving up records that were set aside: the disk is nearly full, \
+                     and their partition has another in-sync replica"
+                ),
+                CopyKind::Last => tracing::error!(
+                    %file, bytes,
+                    "giving up records that were set aside: the disk is nearly full, \
+                     and this may be their last copy"
+                ),
+            }
+            self.queued.push_back(remove(path.clone()));
+            // An empty file keeps the alert.
+            let file = FileRef::new(path);
+            self.queued.push_back(FileEffect::Truncate { token: (), file, length: 0 });
+        }
+    }
+
+    fn files_to_give_up(&self, cx: &Context<'_>) -> Vec<Candidate> {
+        if !self.room.needs_room(CopyKind::Replaceable) {
+            return Vec::new();
+        }
+        let files = self.files.iter().enumerate().filter(|(_, (file, _))| file.bytes > 0);
+        let candidates = files.map(|(index, (file, _))| Candidate {
+            kind: kind_of(cx, file),
+            is_committed: file.is_committed(),
+            bytes: Reverse(file.bytes),
+            index,
+        });
+        choose(candidates.collect(), &self.room)
     }
 
     fn submit(&mut self, cx: &mut Context<'_>, effect: FileEffect<()>) {
@@ -143,8 +160,86 @@ impl SetAsideRetention {
     }
 }
 
+/// The first candidates that free what the directory lacks, except those that its reserve shelters.
+fn choose(mut candidates: Vec<Candidate>, room: &CopyRoom) -> Vec<Candidate> {
+    candidates.sort_unstable();
+    let mut shelter_bytes = room.sheltered_bytes();
+    let mut exposed = Vec::new();
+    for candidate in candidates.into_iter().rev() {
+        match shelter_bytes.checked_sub(candidate.bytes.0) {
+            Some(left) => shelter_bytes = left,
+            None => exposed.push(candidate),
+        }
+    }
+    let mut freed_bytes = 0;
+    let is_needed = |it: &Candidate| {
+        let before = freed_bytes;
+        freed_bytes += it.bytes.0;
+        before < room.lacking_bytes(it.kind)
+    };
+    exposed.into_iter().rev().take_while(is_needed).collect()
+}
+
+/// A replica fetches the records behind a corrupt batch again, if another replica is in sync. The
+/// records of any other truncation are those that the leader lacks.
+fn kind_of(cx: &Context<'_>, file: &SetAsideFile) -> CopyKind {
+    let partition = file.corrupt_log.as_ref().and_then(|log| {
+        let topic = cx.image?.topic_by_name(&log.topic)?;
+        topic.partition(log.partition)
+    });
+    match partition.is_some_and(|it| it.isr.iter().any(|node| *node != cx.setup.node)) {
+        true => CopyKind::Replaceable,
+        false => CopyKind::Last,
+    }
+}
+
 /// Only the monotonic clock counts, so that a wrong wall clock cannot remove the last copy.
 fn has_expired(cx: &Context<'_>, since: Instant) -> bool {
     let retention_ms = cx.setup.config.simple.corelane_set_aside_retention_ms;
     cx.now.mono.since(since) >= Duration::from_millis(retention_ms.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use commitlog::CopyKind::{Last, Replaceable};
+    use commitlog::MeasuredSpace;
+    use io_api::Space;
+
+    use super::*;
+
+    #[test]
+    fn files_are_given_up_in_the_order_of_their_worth_and_only_as_far_as_needed() {
+        let files = [
+            (Last, true, 2),
+            (Last, true, 30),
+            (Last, false, 10),
+            (Replaceable, true, 10),
+            (Replaceable, true, 30),
+        ];
+        // The margin is 100 bytes.
+        for (usable_bytes, sheltered_bytes, expected) in [
+            (100, 0, &[][..]),
+            (99, 0, &[4]),
+            (50, 0, &[4, 3]),
+            (40, 0, &[4, 3]),
+            (30, 0, &[4, 3, 2]),
+            (0, 0, &[4, 3, 2, 1]),
+            (0, 12, &[4, 3, 1]),
+            (0, 82, &[]),
+        ] {
+            let (room, space) = (CopyRoom::default(), Space { total_bytes: 800, usable_bytes });
+            room.on_measured(Some(MeasuredSpace {
+                space,
+                reserve_bytes: 0,
+                return_bytes: 0,
+                sheltered_bytes,
+            }));
+            let candidates = (0..).zip(files).map(|(index, (kind, is_committed, bytes))| {
+                Candidate { kind, is_committed, bytes: Reverse(bytes), index }
+            });
+            let chosen = choose(candidates.collect(), &room);
+            let chosen = Vec::from_iter(chosen.iter().map(|it| it.index));
+            assert_eq!(chosen, expected, "{usable_bytes} free, {sheltered_bytes} sheltered");
+        }
+    }
 }

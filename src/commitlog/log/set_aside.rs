@@ -36,7 +36,7 @@ impl Log {
     /// Lets the recovery that has just begun keep the batches that follow an invalid one.
     pub fn set_corrupt_aside(&mut self, files: SetAsideFiles, high_watermark: Offset) {
         if let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() {
-            recovery.set_corrupt_aside(files, high_watermark);
+            recovery.set_corrupt_aside(files.for_corrupt_log(), high_watermark);
         }
     }
 

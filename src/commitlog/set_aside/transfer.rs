@@ -2,7 +2,7 @@
 //!
 //! A whole segment is renamed, which takes neither space nor time. The end of a segment is copied,
 //! and so is a segment that cannot be renamed. Without room for the batches, an empty file records
-//! their loss. A transfer never waits for space.
+//! their loss. A transfer never waits for space, and gives way to live traffic.
 
 use std::ops::Range;
 use std::path::Path;
@@ -139,25 +139,39 @@ impl Transfer {
             Stage::WritingBack(length) => {
                 self.copied += length;
                 let is_complete = self.read_position() == self.piece.range.end;
-                if is_complete { Stage::SyncingFile } else { Stage::Reading }
+                if is_complete {
+                    Stage::SyncingFile
+                } else if self.reservation.must_be_abandoned() {
+                    self.give_up("the disk is nearly full")
+                } else {
+                    Stage::Reading
+                }
             }
             Stage::Trimming | Stage::Emptying | Stage::SyncingFile => Stage::SyncingDirectory,
             Stage::SyncingDirectory => return None,
         })
     }
 
-    fn stage_after_error(&self, cause: IoError) -> IoResult<Option<Stage>> {
+    fn stage_after_error(&mut self, cause: IoError) -> IoResult<Option<Stage>> {
         Ok(match (self.stage, cause.kind) {
             // The log's directory may be a link to another file system.
-            (Stage::Renaming, _) => Some(Stage::Reading),
+            (Stage::Renaming, _) => Some(match self.reservation.reserve_space() {
+                true => Stage::Reading,
+                false => self.give_up(cause),
+            }),
             (Stage::Trimming, IoErrorKind::NoSpace) => Some(Stage::SyncingDirectory),
             (Stage::Emptying | Stage::SyncingDirectory, IoErrorKind::NoSpace) => None,
             (_, IoErrorKind::NoSpace | IoErrorKind::NotFound) if self.stage != Stage::Emptying => {
-                tracing::error!(bytes = self.piece.range.len(), "{NOT_KEPT}: {cause}");
-                Some(Stage::Emptying)
+                Some(self.give_up(cause))
             }
             _ => return Err(cause),
         })
+    }
+
+    fn give_up(&self, cause: impl std::fmt::Display) -> Stage {
+        let (file, bytes) = (self.target.path(), self.piece.range.len());
+        tracing::error!(file = %file.display(), bytes, "{NOT_KEPT}: {cause}");
+        Stage::Emptying
     }
 
     fn enter(&mut self, stage: Stage, out: &mut LogEffects) {

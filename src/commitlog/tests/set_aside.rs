@@ -1,13 +1,13 @@
 //! Truncations of committed records.
 
 use super::*;
-use crate::SetAsideFiles;
+use crate::{CopyRoom, MeasuredSpace, SetAsideFiles};
 
 /// Truncates three segments of two committed batches each.
 fn truncate(
     offset: i64,
     is_full: bool,
-    (batches_max, room): (u64, Option<u64>),
+    (batches_max, room): (u64, Option<CopyRoom>),
     fault: impl Fn(&mut Disk),
 ) -> Bench {
     let size = batch(Offset(0), 1, 10, 1_000).size() as u32;
@@ -18,7 +18,7 @@ fn truncate(
     }
     fault(&mut bench.disk);
     let files = SetAsideFiles::new(batches_max * u64::from(size));
-    files.set_room(Bench::path("").parent().expect("a log directory"), room);
+    files.set_room(Bench::path("").parent().expect("a log directory"), room.unwrap_or_default());
     bench.log.set_truncated_aside(Offset(offset)..Offset(6), files);
     let start = if is_full { Log::truncate_fully_and_start_at } else { Log::truncate_to };
     start(&mut bench.log, bench.now, Offset(offset), &mut bench.out, &mut bench.events);
@@ -63,8 +63,26 @@ fn removed_batches_are_kept_as_far_as_the_limit_and_the_disk_allow() {
 }
 
 #[test]
-fn a_copy_does_not_fill_the_disk() {
-    assert_eq!(kept(&truncate(1, false, (9, Some(10)), |_| {}).disk), "|23|45");
+fn a_copy_needs_room_beyond_the_margin_unless_the_reserve_shelters_it() {
+    // A copy must leave 750 bytes.
+    for case @ (usable_bytes, sheltered_bytes, refused, expected) in [
+        (900, 0, "", "1|23|45"),
+        (760, 0, "", "|23|45"),
+        (0, 1_000, "", "1|23|45"),
+        (760, 0, "rename", "||"),
+    ] {
+        let (room, space) =
+            (CopyRoom::default(), io_api::Space { total_bytes: 8_000, usable_bytes });
+        let (reserve_bytes, return_bytes) = (0, 0);
+        room.on_measured(Some(MeasuredSpace {
+            space,
+            reserve_bytes,
+            return_bytes,
+            sheltered_bytes,
+        }));
+        let fault = |disk: &mut Disk| disk.failing = Some((refused, IoErrorKind::NoSpace));
+        assert_eq!(kept(&truncate(1, false, (9, Some(room)), fault).disk), expected, "{case:?}");
+    }
 }
 
 #[test]

@@ -161,16 +161,59 @@ fn the_files_expire_on_time_whatever_the_wall_clock_says() {
 }
 
 #[test]
-fn a_directory_that_stays_full_gives_up_only_records_that_make_enough_room() {
-    for (reserve, kept_bytes) in [("40", 72), ("1000", 216)] {
+fn a_full_directory_gives_up_the_records_that_its_reserve_does_not_shelter() {
+    for (reserve, kept_bytes) in [("1000", 0), ("2000", 72), ("4000", 216)] {
         let mut cluster = diverged(&[("corelane.log.dir.reserve.bytes", reserve)]);
         rejoin(&mut cluster);
         let full = Fault::Directory(OLD, FIRST_DIRECTORY, Some(DirectoryFault::Full));
         cluster.runner.inject(full).expect("no node fails");
-        cluster.run_ms(290_000);
-        assert_eq!(durable_offsets(cluster.world().disk(OLD)), LOST);
-        cluster.run_ms(40_000);
-        assert_eq!(metrics(&mut cluster), (2, kept_bytes));
+        cluster.run_ms(2_000);
+        assert_eq!(set_aside_bytes(&mut cluster), kept_bytes, "{reserve}");
+    }
+}
+
+fn set_aside_bytes(cluster: &mut Cluster) -> usize {
+    let files = files(cluster);
+    let disk = cluster.world().disk(OLD);
+    files.iter().filter_map(|file| disk.peek(file)).map(<[u8]>::len).sum()
+}
+
+/// Leaves this percentage of the disk free. A disk this small has a margin of 12.5%.
+fn leave_free(cluster: &mut Cluster, percent: u64) {
+    let disk = cluster.world().disk(OLD);
+    disk.set_capacity_bytes(disk.used_bytes() * 100 / (100 - percent));
+    cluster.run_ms(2_000);
+}
+
+#[test]
+fn a_possible_last_copy_stays_until_half_of_the_margin_is_used() {
+    let mut cluster = diverged(&[("corelane.log.dir.reserve.bytes", "0")]);
+    rejoin(&mut cluster);
+    leave_free(&mut cluster, 9);
+    assert_eq!(durable_offsets(cluster.world().disk(OLD)), LOST);
+    leave_free(&mut cluster, 5);
+    assert!(set_aside_bytes(&mut cluster) < 216);
+    assert_eq!(metrics(&mut cluster).0, 2, "the alert stays");
+}
+
+#[test]
+fn records_that_a_replica_has_fetched_again_are_given_up_first() {
+    for (replicas, is_kept) in [(&[OLD][..], true), (&[OLD, NEW], false)] {
+        let mut cluster = Cluster::with_brokers(2, &[("corelane.log.dir.reserve.bytes", "0")]);
+        cluster.create_topic("t", replicas, &[]);
+        (0..7).for_each(|_| _ = cluster.write("t", ("lost", None)));
+        cluster.stop(OLD);
+        let active = Path::new(FIRST_DIRECTORY).join("t-0/00000000000000000000.log");
+        cluster.world().disk(OLD).flip_bit(&active, 72 + 68);
+        cluster.world().disk(OLD).uninstall(&active.with_extension("index"));
+        cluster.start(OLD);
+        cluster.wait_until("it is set aside", |it| set_aside_bytes(it) == 6 * 72);
+        cluster
+            .wait_until("all are in sync", |it| it.partition("t", 0).isr.len() == replicas.len());
+        leave_free(&mut cluster, 15);
+        assert_eq!(set_aside_bytes(&mut cluster), 6 * 72);
+        leave_free(&mut cluster, 10);
+        assert_eq!(set_aside_bytes(&mut cluster) > 0, is_kept, "{replicas:?}");
     }
 }
 
