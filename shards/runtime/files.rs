@@ -343,7 +343,8 @@ impl Files {
         self.counters.contended_writes.add(1);
         if open.shares_write_lock() {
             let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
-            let job = self.modification(token, file, WRITE, move || open.write(&parts, position));
+            let job = self
+                .modification(token, file, WRITE, move || open.write_blocking(&parts, position));
             self.workers.submit_batched(queue, job, now);
         } else {
             self.write_on_thread((owner, token), (file, open), position, parts, now);
@@ -367,7 +368,8 @@ impl Files {
             let syncs = DiskQueue { kind: QueueKind::Syncs, ..queue };
             return self.workers.submit_first(syncs, job, now);
         }
-        let job = self.modification(token, file, WRITE, move || open.write(&parts, position));
+        let job =
+            self.modification(token, file, WRITE, move || open.write_blocking(&parts, position));
         self.workers.submit(queue, job, now);
     }
 

@@ -19,8 +19,8 @@ use bytes::{Bytes, BytesMut};
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::fs::{fadvise, fallocate, fcntl_setfl, fdatasync, fstatfs};
 
-use self::locks::FileLocks;
 pub use self::locks::LockTable;
+use self::locks::{Call, FileLocks};
 pub use self::readahead::REQUEST_BYTES;
 use crate::error::{checked, is_shortage, retry};
 use crate::pool::JobQueue;
@@ -245,7 +245,8 @@ impl OpenFile {
         if let Some(count) = self.read_beside_appends(buffer, position, length) {
             return Ok(count);
         }
-        let _held = self.locks.hold_for_read();
+        let call = if self.is_uncached { Call::DirectRead } else { Call::BufferedRead };
+        let _held = self.locks.hold(call);
         self.repeat_if_empty(position, || match self.is_uncached {
             true => self.read_direct(buffer, position, length),
             false => self.read_with(0, buffer, position, length),
@@ -374,10 +375,10 @@ impl OpenFile {
         let padding = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
         buffer.resize(padding, 0);
         parts.iter().for_each(|part| buffer.extend_from_slice(part));
-        match self.write(&[Bytes::from(buffer).slice(padding..)], position) {
+        match self.write_blocking(&[Bytes::from(buffer).slice(padding..)], position) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                 fcntl_setfl(&*self.file, OFlags::empty())?;
-                self.write(parts, position)
+                self.write_blocking(parts, position)
             }
             result => result,
         }
@@ -416,6 +417,7 @@ impl OpenFile {
     pub fn allocate(&self, position: u64, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(position.max(length))?;
+        let _held = self.locks.hold(Call::Modification);
         let _change = self.locks.begin_change();
         match retry(|| fallocate(&*self.file, FallocateFlags::KEEP_SIZE, position, length)) {
             Err(error) if error.kind() != Unsupported => Err(error),
@@ -430,6 +432,7 @@ impl OpenFile {
     pub fn truncate(&self, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(length)?;
+        let _held = self.locks.hold(Call::Modification);
         let _change = self.locks.begin_change();
         self.file.set_len(length)
     }
@@ -439,7 +442,7 @@ impl OpenFile {
     /// # Errors
     /// The file system's error. The kernel reports it only once, so the call must not be repeated.
     pub fn sync(&self) -> io::Result<()> {
-        let _held = self.locks.hold();
+        let _held = self.locks.hold(Call::Sync);
         retry(|| fdatasync(&*self.file))
     }
 
@@ -452,6 +455,7 @@ impl OpenFile {
             | libc::SYNC_FILE_RANGE_WRITE
             | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let (fd, offset) = (self.file.as_raw_fd(), file_offset(position)?);
+        let _held = self.locks.hold(Call::WriteBack);
         let call = || {
             // SAFETY: the call takes only numbers, and the file stays open during it.
             checked(unsafe { libc::sync_file_range(fd, offset, length.into(), FLAGS) } as isize)
@@ -468,6 +472,7 @@ impl OpenFile {
             }
             // A failure affects only latency.
             io_api::Advice::DontNeed => {
+                let _held = self.locks.hold(Call::WriteBack);
                 _ = fadvise(&*self.file, position, NonZeroU64::new(length), Advice::DontNeed);
             }
         }

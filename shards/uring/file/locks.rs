@@ -1,9 +1,13 @@
 //! Tracks which of the node's own calls hold a lock of the file system (decision 0075).
 //!
-//! | File system | An append waits for | A cached read waits for |
-//! |---|---|---|
-//! | XFS | a read or sync of the same inode | a write or resize of the same inode |
-//! | ext4 and others | the journal commit that any sync starts | nothing |
+//! Every call that waits for the disk counts as a conflict for the appends to its inode, through
+//! whichever descriptor, unless it is known to be none:
+//!
+//! | File system | An append need not wait for | It also waits for | A cached read waits for |
+//! |---|---|---|---|
+//! | XFS | a write-back or eviction | nothing | a write or resize |
+//! | ext4 | those, and a buffered read | the journal commit of any sync | nothing |
+//! | others | nothing | any sync | a write or resize |
 //!
 //! This state only chooses the thread for a call, so a race costs time and nothing else.
 
@@ -21,6 +25,8 @@ use crate::time::monotonic_nanos;
 
 /// The `statfs` type of XFS.
 pub(super) const XFS: u32 = 0x5846_5342;
+/// The `statfs` type of ext4.
+const EXT4: u32 = 0xef53;
 /// A prime far above the number of disk threads, so that a held lock rarely shares its slot.
 const SLOTS: usize = 4093;
 /// A read spins this long for a write to end. A handover to a disk thread would cost as much.
@@ -34,10 +40,40 @@ pub struct LockTable(Arc<[AtomicU32; SLOTS]>);
 /// The locks of one open file.
 #[derive(Debug)]
 pub(super) struct FileLocks {
-    pub(super) is_per_inode: bool,
-    slot: Option<(LockTable, usize)>,
+    file_system: FileSystem,
+    slots: Option<Slots>,
     /// Odd during a write or resize that excludes reads. A file has one of those at a time.
     changes: AtomicU32,
+}
+
+/// The file systems whose locks are known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FileSystem {
+    Xfs,
+    Ext4,
+    Other,
+}
+
+/// Where the calls that concern a file are counted.
+#[derive(Debug)]
+struct Slots {
+    table: LockTable,
+    inode: u16,
+    /// The slot of syncs, which on XFS is that of the inode.
+    syncs: u16,
+}
+
+/// A call that may wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Call {
+    Sync,
+    /// A read through the page cache, or readahead.
+    BufferedRead,
+    DirectRead,
+    /// A write or resize on a disk thread.
+    Modification,
+    /// A write-back or an eviction.
+    WriteBack,
 }
 
 /// A call that appends may have to wait for.
@@ -60,7 +96,7 @@ impl LockTable {
     pub fn sync_directory(&self, directory: &File) -> io::Result<()> {
         let mut locks = FileLocks::new(file_system(directory));
         locks.join(self, directory);
-        let _held = locks.hold();
+        let _held = locks.hold(Call::Sync);
         directory.sync_all()
     }
 }
@@ -76,12 +112,18 @@ impl OpenFile {
     /// Whether a write could now wait for another call of the node.
     #[inline]
     pub fn is_write_contended(&self) -> bool {
-        self.locks.holders().is_some_and(|it| it.load(Relaxed) > 0)
+        self.locks
+            .slots
+            .as_ref()
+            .is_some_and(|it| (it.holders(it.inode) | it.holders(it.syncs)) > 0)
     }
 
-    /// Whether the contended writes to its file system all wait for the same journal commit.
+    /// Whether a contended write waits only for the journal commit, as do those to other files.
     pub fn shares_write_lock(&self) -> bool {
-        !self.locks.is_per_inode
+        self.locks
+            .slots
+            .as_ref()
+            .is_some_and(|it| !self.locks.is_xfs() && it.holders(it.inode) == 0)
     }
 
     /// Whether `sendfile` would wait for a write or resize, even after a short spin.
@@ -93,13 +135,22 @@ impl OpenFile {
     /// Writes with `RWF_NOWAIT`, which XFS supports from Linux 6.0 on, and returns the length.
     /// After `None`, [`Self::write`] must repeat the whole write, and reports any error.
     pub fn try_write(&self, parts: &[Bytes], position: u64) -> Option<u64> {
-        if !self.locks.is_per_inode || parts.len() > IOV_MAX || file_offset(position).is_err() {
+        if !self.locks.is_xfs() || parts.len() > IOV_MAX || file_offset(position).is_err() {
             return None;
         }
         let vectors = Vec::from_iter(parts.iter().map(|part| IoSlice::new(part)));
         let _change = self.locks.begin_change();
         let written = pwritev2(&*self.file, &vectors, position, ReadWriteFlags::NOWAIT).ok()?;
         (written == parts.iter().map(Bytes::len).sum::<usize>()).then_some(written as u64)
+    }
+
+    /// Like [`Self::write`], for a write that may wait for the disk.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_blocking(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
+        let _held = self.locks.hold(Call::Modification);
+        self.write(parts, position)
     }
 
     /// Reads with `RWF_NOWAIT`. Fails with `ResourceBusy` if a lock may have caused the refusal.
@@ -116,32 +167,48 @@ impl OpenFile {
 
 impl FileLocks {
     pub(super) fn new(file_system: Option<u32>) -> Self {
-        Self { is_per_inode: file_system == Some(XFS), slot: None, changes: AtomicU32::new(0) }
+        let file_system = match file_system {
+            Some(XFS) => FileSystem::Xfs,
+            Some(EXT4) => FileSystem::Ext4,
+            _ => FileSystem::Other,
+        };
+        Self { file_system, slots: None, changes: AtomicU32::new(0) }
+    }
+
+    pub(super) fn is_xfs(&self) -> bool {
+        self.file_system == FileSystem::Xfs
     }
 
     fn join(&mut self, table: &LockTable, file: &File) {
-        self.slot = file.metadata().ok().map(|metadata| {
-            let inode = if self.is_per_inode { metadata.ino() } else { 0 };
-            (table.clone(), (metadata.dev().rotate_left(32) ^ inode) as usize % SLOTS)
+        self.slots = file.metadata().ok().map(|metadata| {
+            let slot =
+                |inode: u64| ((metadata.dev().rotate_left(32) ^ inode) as usize % SLOTS) as u16;
+            let inode = slot(metadata.ino());
+            Slots {
+                table: table.clone(),
+                inode,
+                syncs: if self.is_xfs() { inode } else { slot(0) },
+            }
         });
     }
 
-    #[inline]
-    fn holders(&self) -> Option<&AtomicU32> {
-        self.slot.as_ref().map(|(table, index)| &table.0[*index])
-    }
-
-    pub(super) fn hold(&self) -> Option<Held<'_>> {
-        self.holders().inspect(|it| _ = it.fetch_add(1, Relaxed)).map(Held)
-    }
-
-    pub(super) fn hold_for_read(&self) -> Option<Held<'_>> {
-        if self.is_per_inode { self.hold() } else { None }
+    /// Counts a call until the result is dropped.
+    pub(super) fn hold(&self, call: Call) -> Option<Held<'_>> {
+        let slots = self.slots.as_ref()?;
+        let slot = match (call, self.file_system) {
+            (Call::WriteBack, FileSystem::Xfs | FileSystem::Ext4)
+            | (Call::BufferedRead, FileSystem::Ext4) => return None,
+            (Call::Sync, _) => slots.syncs,
+            _ => slots.inode,
+        };
+        let holders = &slots.table.0[usize::from(slot)];
+        holders.fetch_add(1, Relaxed);
+        Some(Held(holders))
     }
 
     #[inline]
     pub(super) fn begin_change(&self) -> Option<Change<'_>> {
-        self.is_per_inode.then(|| {
+        (self.file_system != FileSystem::Ext4).then(|| {
             self.changes.fetch_add(1, Relaxed);
             Change(&self.changes)
         })
@@ -181,6 +248,13 @@ impl FileLocks {
     }
 }
 
+impl Slots {
+    #[inline]
+    fn holders(&self, slot: u16) -> u32 {
+        self.table.0[usize::from(slot)].load(Relaxed)
+    }
+}
+
 impl Drop for Held<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
@@ -199,7 +273,7 @@ mod tests {
     use super::*;
     use crate::Residency;
 
-    const EXT4: u32 = 0xef53;
+    const BTRFS: u32 = 0x9123_683e;
 
     /// Two descriptors of one file and one of another, as if they were on `file_system`.
     fn files(file_system: u32) -> [OpenFile; 3] {
@@ -214,21 +288,36 @@ mod tests {
     }
 
     #[test]
-    fn appends_contend_with_calls_on_their_inode_on_xfs_and_with_every_sync_on_ext4() {
-        let inode = [true, true, false];
-        for (file_system, by_sync, by_read) in [(XFS, inode, inode), (EXT4, [true; 3], [false; 3])]
-        {
+    fn appends_contend_with_every_call_on_their_inode_unless_it_is_known_to_take_no_lock() {
+        use Call::{BufferedRead, DirectRead, Modification, Sync, WriteBack};
+        let (none, inode, all) = ([false; 3], [true, true, false], [true; 3]);
+        for (file_system, expected) in [
+            (XFS, [inode, inode, inode, inode, none]),
+            (EXT4, [all, none, inode, inode, none]),
+            (BTRFS, [all, inode, inode, inode, inode]),
+        ] {
             let files = files(file_system);
             let during = |_held| files.each_ref().map(OpenFile::is_write_contended);
-            assert_eq!(during(files[0].locks.hold()), by_sync);
-            assert_eq!(during(files[0].locks.hold_for_read()), by_read);
-            assert_eq!(during(None), [false; 3]);
+            let calls = [Sync, BufferedRead, DirectRead, Modification, WriteBack];
+            assert_eq!(
+                calls.map(|it| during(files[0].locks.hold(it))),
+                expected,
+                "{file_system:x}"
+            );
+            assert_eq!(during(None), none);
         }
     }
 
     #[test]
-    fn a_running_write_locks_reads_only_on_xfs() {
-        for (file_system, is_locked) in [(XFS, true), (EXT4, false)] {
+    fn a_write_that_waits_for_its_inode_is_not_batched_with_those_to_other_files() {
+        let files = files(EXT4);
+        let _held = [Call::Sync, Call::DirectRead].map(|call| files[0].locks.hold(call));
+        assert_eq!(files.each_ref().map(OpenFile::shares_write_lock), [false, false, true]);
+    }
+
+    #[test]
+    fn a_running_write_locks_reads_except_on_ext4() {
+        for (file_system, is_locked) in [(XFS, true), (EXT4, false), (BTRFS, true)] {
             let [file, ..] = files(file_system);
             file.write(&["abc".into()], 0).unwrap();
             assert!(!file.is_read_contended());

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use rustix::fs::{Advice, fadvise};
 
+use super::locks::Call;
 use super::{OpenFile, Residency};
 
 /// The largest request that cloud volumes commonly count as one operation.
@@ -37,7 +38,7 @@ impl OpenFile {
     }
 
     pub(super) fn start_reading(&self, range: Range<u64>) {
-        let _held = self.locks.hold_for_read();
+        let _held = self.locks.hold(Call::BufferedRead);
         for request in requests(range) {
             // The later calls find nothing to do unless the first was shortened.
             for start in request.clone().step_by(ADVICE_BYTES) {
@@ -58,7 +59,7 @@ impl OpenFile {
     ) -> Option<usize> {
         let written_at = NonZeroU64::new(self.written_at.load(Relaxed))?.get();
         let idle = Duration::from_nanos(self.used_at().saturating_sub(written_at));
-        if !self.locks.is_per_inode || idle > ACTIVE_FOR {
+        if !self.locks.is_xfs() || idle > ACTIVE_FOR {
             return None;
         }
         let started = Instant::now();
