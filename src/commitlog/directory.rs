@@ -160,6 +160,8 @@ pub struct Directory {
     preparation: Preparation,
     /// The first part of the preparation, if an earlier process has left journals.
     replay: Option<Replay>,
+    /// Whether a journal was written after the clean shutdown marker, which then proves nothing.
+    is_marker_stale: bool,
     /// The changes of the preparation that have not succeeded yet. They run one at a time.
     preparing: VecDeque<FileEffect<DirectoryStep>>,
     future_search: FutureSearch,
@@ -222,6 +224,7 @@ impl Directory {
             pending_removal: Vec::new(),
             preparation: Preparation::Idle,
             replay: None,
+            is_marker_stale: false,
             preparing: VecDeque::new(),
             future_search: FutureSearch::default(),
             writing: SortedMap::new(),
@@ -300,6 +303,10 @@ impl Directory {
     /// Removes the journals, and writes the clean shutdown marker after the checkpoints in flight.
     /// All logs must be closed.
     pub fn close(&mut self, broker_epoch: i64, out: &mut Out) {
+        assert!(
+            self.replay.is_none() || self.has_failed,
+            "a clean shutdown marker would void the journals that await their replay"
+        );
         self.closing = Some(Closing { broker_epoch, dropping: 1, marker: None, is_over: false });
         let (token, directory) = (DirectoryStep(Step::DropJournals), self.path.clone());
         out.push(FileEffect::List { token, directory });
@@ -391,7 +398,7 @@ impl Directory {
             }
             Reading::TopicIds { .. } => unreachable!("those reads have their own step"),
             Reading::CleanShutdown => {
-                let text = found_text(outcome)?;
+                let text = found_text(outcome)?.filter(|_| !self.is_marker_stale);
                 self.found.clean_shutdown = text.is_some();
                 self.found.broker_epoch =
                     text.as_deref().and_then(checkpoint_format::parse_clean_shutdown);
@@ -468,7 +475,7 @@ impl Directory {
         let entries = outcome.listed()?;
         self.sizes = ListedSizes::new(&self.path, &entries);
         self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
-        let journals = self.journals(&entries);
+        let journals = self.journals_to_replay(&entries);
         let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {
             let name = parse_directory_name(&entry.name);
@@ -497,15 +504,37 @@ impl Directory {
         Ok(())
     }
 
+    /// A node removes its journals before it writes the clean shutdown marker, and the marker before
+    /// it writes a journal. Copies of different ages can bring the two together, and then the newer
+    /// one describes the logs.
+    fn journals_to_replay(&mut self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
+        let (journals, directory) = (self.journals(entries), self.path.display());
+        let newest_ms = entries.iter().filter(|it| is_journal(it)).map(|it| it.modified_ms).max();
+        let marker = entries.iter().find(|it| it.name == CLEAN_SHUTDOWN);
+        let Some((journal_ms, marker)) = newest_ms.zip(marker) else { return journals };
+        if journal_ms > marker.modified_ms {
+            tracing::warn!(%directory, "ignoring a clean shutdown marker older than the journal");
+            self.is_marker_stale = true;
+            return journals;
+        }
+        tracing::warn!(%directory, "ignoring a journal from before the clean shutdown");
+        let (token, directory) = (DirectoryStep(Step::Prepare), self.path.clone());
+        let remove = |path| FileEffect::Remove { token, path, files: Vec::new() };
+        self.preparing.extend(journals.into_iter().map(remove));
+        // No crash may leave the journals without the marker.
+        self.preparing.push_back(FileEffect::SyncDirectory { token, directory });
+        Vec::new()
+    }
+
     fn journals(&self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
-        let journals = entries.iter().filter(|it| !it.is_directory && is_journal_name(&it.name));
+        let journals = entries.iter().filter(|entry| is_journal(entry));
         journals.map(|entry| self.path.join(&entry.name)).collect()
     }
 
     /// Closed logs have no markers, so a journal that stays only takes space.
     fn on_drop_journals(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
         let journals = match outcome {
-            FileOutcome::Listed(entries) if self.replay.is_none() => self.journals(&entries?),
+            FileOutcome::Listed(entries) => self.journals(&entries?),
             FileOutcome::Done(Err(cause)) if cause.kind != IoErrorKind::NoSpace => {
                 return Err(cause);
             }
@@ -659,6 +688,10 @@ impl Directory {
         events.push(DirectoryEvent::Closed);
         Ok(())
     }
+}
+
+fn is_journal(entry: &DirectoryEntry) -> bool {
+    !entry.is_directory && is_journal_name(&entry.name)
 }
 
 /// A deleted log that a full disk cannot remove stays until the next start.

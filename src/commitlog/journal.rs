@@ -10,6 +10,7 @@
 mod format;
 mod link;
 mod replay;
+mod targets;
 mod writer;
 
 pub use format::{JournalEntry, MarkerId, is_journal_name, journal_entries, parse_marker_name};

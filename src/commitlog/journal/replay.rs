@@ -1,17 +1,20 @@
 //! Replays the journals of a log directory before its logs are opened, and then removes them.
 //!
-//! The replay finds the markers, writes the entries that name one, and syncs those segments. It can
-//! be interrupted and repeated at any point. An entry that follows a lost one leaves a hole, at
-//! which recovery truncates the segment. Neither of the two was acknowledged.
+//! The replay finds the markers, writes the entries that name one unless their bytes are known to
+//! be durable, and syncs those segments. It can be interrupted and repeated at any point. An entry
+//! that follows a lost one leaves a hole, at which recovery truncates the segment. Neither of the
+//! two was acknowledged.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use base::{SortedMap, SortedSet};
+use bytes::Bytes;
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
 use io_api::{ExpectedRead, IoError, ListedSizes, Tunable, Tuning};
 
-use super::format::{MarkerId, PAGE_BYTES, journal_entries, parse_marker_name};
+use super::format::{MarkerId, PAGE_BYTES, journal_entries};
+use super::targets::{Durable, MarkedSegment, marked_segments};
 use crate::names;
 
 const EFFECTS_MAX: Tunable = Tunable::new("effects of a replay", 1, 64);
@@ -35,11 +38,19 @@ pub(crate) struct Replay {
     /// The error of a full disk. No effect starts until it is reported.
     refusal: Option<IoError>,
     /// An id has several segments if someone has copied the directory of a log.
-    segments: SortedMap<MarkerId, Vec<FileRef>>,
+    segments: SortedMap<MarkerId, Vec<Target>>,
     changed: SortedSet<MarkerId>,
     /// The index of a journal, and a position in it.
     next_read: (usize, u64),
     writes: Vec<FileEffect<()>>,
+}
+
+/// An unsealed segment that entries may be written to.
+#[derive(Debug)]
+struct Target {
+    file: FileRef,
+    /// The bytes below this position are durable in the segment itself.
+    durable_to: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +150,7 @@ impl Replay {
         })
     }
 
-    /// The number of segments that had entries.
+    /// The number of segments that were written to.
     pub(crate) fn replayed_segments(&self) -> usize {
         self.changed.len()
     }
@@ -148,9 +159,11 @@ impl Replay {
         let FileEffect::List { directory, .. } = &self.effects[step.0] else {
             unreachable!("the logs are being listed");
         };
-        for (base, id) in entries.iter().filter_map(|entry| parse_marker_name(&entry.name)) {
-            let file = FileRef::new(names::segment_file(directory, base, names::LOG));
-            self.segments.entry(id).or_default().push(file);
+        for MarkedSegment { marker, base, durable } in marked_segments(entries) {
+            if let Durable::Below(durable_to) = durable {
+                let file = FileRef::new(names::segment_file(directory, base, names::LOG));
+                self.segments.entry(marker).or_default().push(Target { file, durable_to });
+            }
         }
     }
 
@@ -160,27 +173,30 @@ impl Replay {
             true => (journal, position + limit as u64),
             false => (journal + 1, 0),
         };
-        let applies = |marker| self.segments.contains_key(&marker);
-        let mut entries = Vec::from_iter(journal_entries(content).filter(|it| applies(it.marker)));
+        let entries = journal_entries(content).filter(|entry| {
+            let end = entry.position as usize + entry.bytes.len();
+            let mut targets = self.segments.get(&entry.marker).into_iter().flatten();
+            targets.any(|target| end > target.durable_to as usize)
+        });
+        let mut entries = Vec::from_iter(entries);
         entries.sort_unstable_by_key(|entry| (entry.marker, entry.position));
         let runs = entries.chunk_by(|entry, next| {
             entry.marker == next.marker
                 && entry.position as usize + entry.bytes.len() == next.position as usize
         });
         for run in runs {
-            let (marker, position) = (run[0].marker, u64::from(run[0].position));
-            let parts = vec![Vec::from_iter(run.iter().map(|it| it.bytes)).concat().into()];
-            let write =
-                |file| FileEffect::Write { token: (), file, position, parts: parts.clone() };
-            self.writes.extend(self.segments[&marker].iter().cloned().map(write));
+            let (marker, start) = (run[0].marker, run[0].position);
+            let bytes = Bytes::from(Vec::from_iter(run.iter().map(|it| it.bytes)).concat());
+            let writes = self.segments[&marker].iter().filter_map(|it| it.write(start, &bytes));
+            self.writes.extend(writes);
             self.changed.insert(marker);
         }
     }
 
     /// The directories are synced because a write creates a segment that is missing.
     fn syncs(&self) -> Vec<FileEffect<()>> {
-        let syncs = self.changed.iter().flat_map(|id| &self.segments[id]).flat_map(|file| {
-            let (token, file) = ((), file.clone());
+        let syncs = self.changed.iter().flat_map(|id| &self.segments[id]).flat_map(|target| {
+            let (token, file) = ((), target.file.clone());
             let directory = file.path().parent().expect("a segment is in a directory").into();
             [FileEffect::Sync { token, file }, FileEffect::SyncDirectory { token, directory }]
         });
@@ -189,5 +205,15 @@ impl Replay {
 
     fn read_bytes(&self) -> usize {
         READ_PAGES.count(self.tuning) * PAGE_BYTES
+    }
+}
+
+impl Target {
+    /// Writes what the segment may lack of the `bytes` at `start`.
+    fn write(&self, start: u32, bytes: &Bytes) -> Option<FileEffect<()>> {
+        let position = start.max(self.durable_to);
+        let skipped = Some((position - start) as usize).filter(|it| *it < bytes.len())?;
+        let (file, parts) = (self.file.clone(), vec![bytes.slice(skipped..)]);
+        Some(FileEffect::Write { token: (), file, position: position.into(), parts })
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Disk {
     pub(crate) failing_uncached_reads: usize,
     /// Reads of this file end at this position, whatever its size.
     pub(crate) false_end: Option<(PathBuf, usize)>,
+    /// The name of the file that was modified later than all others.
+    pub(crate) newest: Option<&'static str>,
 }
 
 impl Disk {
@@ -161,7 +163,8 @@ impl Disk {
             let name = parts.next().expect("a file has a name").to_string_lossy().into_owned();
             let is_directory = parts.next().is_some();
             let length = if is_directory { 0 } else { content.len() as u64 };
-            let entry = DirectoryEntry { name: name.clone(), is_directory, length, modified_ms: 0 };
+            let modified_ms = i64::from(self.newest == Some(name.as_str()));
+            let entry = DirectoryEntry { name: name.clone(), is_directory, length, modified_ms };
             entries.insert(name, entry);
         }
         entries.into_values().collect()

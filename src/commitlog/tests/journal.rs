@@ -46,8 +46,14 @@ fn commit(bench: &mut Bench, journal: &mut Journal) {
     assert_eq!(bench.log.flushed_end_offset(), bench.log.end_offset());
 }
 
+/// Like [`load`], without the event of the opening.
+fn replay(disk: Disk) -> (Disk, Vec<DirectoryEvent>) {
+    let (disk, mut events) = load(disk);
+    (disk, events.split_off(1))
+}
+
 /// Loads the log directory. A failure that is set on the disk ends when it has been reported.
-fn replay(mut disk: Disk) -> (Disk, Vec<DirectoryEvent>) {
+fn load(mut disk: Disk) -> (Disk, Vec<DirectoryEvent>) {
     let (mut out, mut events) = (Vec::new(), Vec::new());
     let mut directory = Directory::open(PathBuf::from("data"), Tuning::DEFAULT, &mut out);
     for pass in 0..3 {
@@ -62,7 +68,7 @@ fn replay(mut disk: Disk) -> (Disk, Vec<DirectoryEvent>) {
         }
     }
     assert!(directory.is_idle());
-    (disk, events.split_off(1))
+    (disk, events)
 }
 
 /// The disk after a power loss that has kept only the first batch.
@@ -83,6 +89,72 @@ fn a_replay_restores_a_short_torn_or_missing_segment() {
         let (disk, events) = replay(disk);
         assert_eq!(disk.files[&path][from..], whole[from..]);
         assert!(events.is_empty() && !disk.files.contains_key(Path::new(JOURNAL)));
+    }
+}
+
+#[test]
+fn a_replay_writes_only_the_bytes_after_a_checkpoint_even_if_that_is_torn() {
+    let (mut bench, mut journal) = journaled();
+    bench.log.write_checkpoint(Offset(3), &mut bench.out);
+    bench.run();
+    let (path, durable_to) = (Bench::path(SEGMENT), bench.content(SEGMENT).len());
+    let (disk, _) = replay(bench.disk.clone());
+    assert_eq!(disk.count("write"), bench.disk.count("write"));
+    assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+    commit(&mut bench, &mut journal);
+    let mut disk = bench.disk.clone();
+    disk.files.get_mut(&Bench::path(&checkpoint_name(3, durable_to))).unwrap().clear();
+    // A rewrite of these bytes would change them.
+    disk.files.insert(path.clone(), vec![0xff; durable_to]);
+    let expected = [&vec![0xff; durable_to], &bench.content(SEGMENT)[durable_to..]].concat();
+    assert_eq!(replay(disk).0.files[&path], expected);
+}
+
+fn checkpoint_name(offset: i64, position: usize) -> String {
+    format!("{offset:020}.checkpoint-{position}.deleted")
+}
+
+#[test]
+fn the_entries_that_follow_a_truncation_below_a_checkpoint_are_replayed() {
+    let (mut bench, mut journal) = journaled();
+    bench.log.write_checkpoint(Offset(3), &mut bench.out);
+    bench.run();
+    bench.log.truncate_to(bench.now, Offset(1), &mut bench.out, &mut bench.events);
+    bench.run();
+    write(&mut bench, 10);
+    bench.log.sync_segment(&mut bench.out);
+    bench.log.join_journal(MarkerId(10), &mut bench.out);
+    bench.run();
+    let synced = bench.content(SEGMENT).len();
+    assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+    commit(&mut bench, &mut journal);
+    let mut disk = bench.disk.clone();
+    disk.files.get_mut(&Bench::path(SEGMENT)).unwrap()[synced..].fill(0);
+    assert_eq!(replay(disk).0.files[&Bench::path(SEGMENT)], bench.content(SEGMENT));
+}
+
+#[test]
+fn the_marker_of_an_earlier_copy_does_not_open_a_sealed_segment_to_the_replay() {
+    let (mut bench, _) = journaled();
+    let mut disk = bench.disk.clone();
+    write(&mut bench, 99_800);
+    disk.files.extend(bench.disk.files.clone());
+    disk.files.insert(Bench::path(SEGMENT), b"compacted".into());
+    assert_eq!(replay(disk).0.files[&Bench::path(SEGMENT)], b"compacted");
+}
+
+#[test]
+fn of_a_journal_and_a_clean_shutdown_marker_the_newer_one_counts() {
+    for (newest, is_clean) in
+        [(None, true), (Some(".kafka_cleanshutdown"), true), (Some(".journal.0"), false)]
+    {
+        let mut disk = Disk { newest, ..after_power_loss(&journaled().0) };
+        disk.files.insert("data/.kafka_cleanshutdown".into(), Vec::new());
+        let (disk, events) = load(disk);
+        let [DirectoryEvent::Opened(found)] = &events[..] else { panic!("{events:?}") };
+        assert_eq!(found.clean_shutdown, is_clean, "{newest:?}");
+        assert!(!disk.files.contains_key(Path::new(JOURNAL)));
+        assert_eq!(disk.batches().len(), if is_clean { 1 } else { 3 }, "{newest:?}");
     }
 }
 
