@@ -119,14 +119,14 @@ fn the_entries_that_follow_a_truncation_below_a_checkpoint_are_replayed() {
     let (mut bench, mut journal) = journaled();
     bench.log.write_checkpoint(Offset(3), &mut bench.out);
     bench.run();
-    bench.log.truncate_to(bench.now, Offset(1), &mut bench.out, &mut bench.events);
+    bench.log.truncate_to(bench.now, Offset(0), &mut bench.out, &mut bench.events);
     bench.run();
     write(&mut bench, 10);
     bench.log.sync_segment(&mut bench.out);
     bench.log.join_journal(MarkerId(10), &mut bench.out);
     bench.run();
     let synced = bench.content(SEGMENT).len();
-    assert_eq!(write(&mut bench, 10), Some(SyncNeed::Entry));
+    assert_eq!(write(&mut bench, 1_000), Some(SyncNeed::Entry));
     commit(&mut bench, &mut journal);
     let mut disk = bench.disk.clone();
     disk.files.get_mut(&Bench::path(SEGMENT)).unwrap()[synced..].fill(0);

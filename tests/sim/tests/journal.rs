@@ -6,6 +6,7 @@ use sim::cluster::{Focus, run_with};
 use sim::history::Counts;
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
+use sim::violation::Violation;
 use sim_driver::Crash::{Kill, PowerLoss};
 
 const REPLICATED: usize = 0;
@@ -17,16 +18,22 @@ fn write(producer: usize) -> Vec<Step> {
     (0..3).flat_map(|_| [Produce(producer, vec![batch]), Flush, Sleep(30)]).collect()
 }
 
+fn run_steps(
+    replicas: &[usize],
+    steps: &[Vec<Step>],
+    options: Options,
+) -> Result<Counts, Violation> {
+    let producers = vec![(0, ProducerKind::Plain), (0, ProducerKind::LeaderOnly)];
+    let setup = Setup { producers, is_synced: true, is_journaled: true, ..Setup::default() };
+    let create = vec![Step::Admin(0, Admin::Create(replicas.to_vec(), Vec::new()))];
+    run_script(setup, [create, steps.concat()].concat(), options).outcome
+}
+
 /// Requires that the steps pass, and that they violate `rule` with the fault.
 #[track_caller]
 fn check(replicas: &[usize], steps: &[Vec<Step>], fault: PlantedFault, rule: &str) -> Counts {
-    let run = |seed, planted| {
-        let producers = vec![(0, ProducerKind::Plain), (0, ProducerKind::LeaderOnly)];
-        let setup = Setup { producers, is_synced: true, is_journaled: true, ..Setup::default() };
-        let create = vec![Step::Admin(0, Admin::Create(replicas.to_vec(), Vec::new()))];
-        let options = Options { seed, planted, ..Options::default() };
-        run_script(setup, [create, steps.concat()].concat(), options).outcome
-    };
+    let run =
+        |seed, planted| run_steps(replicas, steps, Options { seed, planted, ..Options::default() });
     let violation = run(0, Some(fault)).expect_err("the fault is found").to_string();
     assert!(violation.contains(rule), "{violation}");
     // The seed selects the size of the journal. With the smallest, segments are synced at once.
@@ -44,18 +51,33 @@ fn acknowledged_records_return_from_the_journal() {
     assert!(counts.restored_writes > 0);
 }
 
-#[test]
-fn truncated_records_do_not_return_from_the_journal() {
-    let steps = [
-        write(REPLICATED),
+/// The first leader truncates all that follows the `common` writes, and then replays its journal.
+fn truncation_after(common: Vec<Step>) -> [Vec<Step>; 6] {
+    [
+        common,
         vec![Crash(1, Kill)],
         write(LEADER_ONLY),
         // The old leader keeps its process, and so its journal, through the truncation.
         vec![Step::Pause(0, 6_000), Start(1), Sleep(3_000), Step::Admin(0, Admin::ElectUnclean)],
         write(LEADER_ONLY),
         vec![AwaitIsr(0, vec![0, 1]), Crash(0, Kill), Start(0)],
-    ];
+    ]
+}
+
+/// Only a segment that a truncation empties stays active.
+#[test]
+fn truncated_records_do_not_return_from_the_journal() {
+    let steps = truncation_after(vec![AwaitIsr(0, vec![0, 1]), Sleep(500)]);
     check(&[0, 1], &steps, PlantedFault::KeepJournalMarker, "restored record");
+}
+
+#[test]
+fn a_segment_that_a_truncation_has_sealed_is_not_replayed_even_if_its_marker_stays() {
+    for planted in [None, Some(PlantedFault::KeepJournalMarker)] {
+        let options = Options { planted, ..Options::default() };
+        run_steps(&[0, 1], &truncation_after(write(REPLICATED)), options)
+            .expect("no rule is broken");
+    }
 }
 
 #[test]

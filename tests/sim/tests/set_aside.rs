@@ -181,6 +181,8 @@ fn set_aside_bytes(cluster: &mut Cluster) -> usize {
 /// Leaves this percentage of the disk free. A disk this small has a margin of 12.5%.
 fn leave_free(cluster: &mut Cluster, percent: u64) {
     let disk = cluster.world().disk(OLD);
+    // Beside this file, the growth of the metadata log is negligible.
+    disk.install(Path::new("/filler"), &vec![0; 1 << 20]);
     disk.set_capacity_bytes(disk.used_bytes() * 100 / (100 - percent));
     cluster.run_ms(2_000);
 }
