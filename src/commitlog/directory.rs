@@ -504,9 +504,9 @@ impl Directory {
         Ok(())
     }
 
-    /// A node removes its journals before it writes the clean shutdown marker, and the marker before
-    /// it writes a journal. Copies of different ages can bring the two together, and then the newer
-    /// one describes the logs.
+    /// A node removes its journals before it writes the clean shutdown marker, and the marker
+    /// before it writes a journal. Copies of different ages can bring the two together, and then
+    /// the newer one describes the logs.
     fn journals_to_replay(&mut self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
         let (journals, directory) = (self.journals(entries), self.path.display());
         let newest_ms = entries.iter().filter(|it| is_journal(it)).map(|it| it.modified_ms).max();
