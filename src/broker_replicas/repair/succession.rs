@@ -15,6 +15,9 @@ use crate::logs::LogManager;
 
 /// Replicas that are damaged in different places pass the leadership back and forth this slowly.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
+/// Only the readers of missing records wait, whereas an election interrupts all clients of the
+/// partition. A repair that ends within this time therefore causes none.
+const MISSING_GRACE: Duration = Duration::from_secs(2);
 
 /// The handovers of one shard. They do not wait for its repairs.
 #[derive(Debug)]
@@ -113,11 +116,13 @@ impl Succession {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.damaged.retain(|key, search| {
             let Some((token, state)) = find(cx, storage, *key) else { return false };
+            let log = &storage.logs()[token];
             if search.epoch != state.leader_epoch {
-                let next_at = (state.leader == node).then_some(now);
+                let grace = if log.lacks_segments() { MISSING_GRACE } else { Duration::ZERO };
+                let next_at = (state.leader == node).then_some(now + grace);
                 *search = Search { epoch: state.leader_epoch, attempts: 0, next_at };
             }
-            storage.logs()[token].has_proven_damage()
+            log.has_proven_damage()
         });
         let next = self.damaged.iter().filter_map(|(key, it)| Some((it.next_at?, *key))).min();
         self.wake_at = next.map(|(at, _)| at);

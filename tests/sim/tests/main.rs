@@ -13,6 +13,7 @@ mod journal;
 mod journal_rounds;
 mod log_dirs;
 mod quorums;
+mod repairs;
 mod replication;
 mod restarts;
 mod seeds;

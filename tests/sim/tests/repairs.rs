@@ -1,0 +1,192 @@
+//! Repairs beside compaction, tiered storage, absent replicas and full disks.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use protocol::ErrorCode;
+use records::Batches;
+use sim::scripted::{Cluster, Configs, Entity};
+use telemetry::{NodeReport, ReplicaCounts};
+
+/// The replica that gets the damage. Only odd nodes publish reports.
+const DAMAGED: usize = 1;
+const VALUE: Option<&[u8]> = Some(&[7; 300]);
+const BROKER: Configs<'static> = &[
+    ("auto.leader.rebalance.enable", "false"),
+    ("log.cleaner.backoff.ms", "100"),
+    ("log.initial.task.delay.ms", "0"),
+    ("corelane.log.scrub.interval.ms", "1000"),
+];
+const COMPACTED: Configs<'static> = &[
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("delete.retention.ms", "1000"),
+    ("internal.segment.bytes", "1000"),
+];
+
+/// The `.log` files of the topic `t`, oldest first.
+fn segments(cluster: &mut Cluster, node: usize) -> Vec<PathBuf> {
+    let is_segment = |it: &PathBuf| {
+        it.extension() == Some("log".as_ref()) && it.parent().is_some_and(|it| it.ends_with("t-0"))
+    };
+    let mut files =
+        Vec::from_iter(cluster.world().disk(node).files().into_iter().filter(is_segment));
+    files.sort();
+    files
+}
+
+/// The offset and key of each record in a file.
+fn records_in(cluster: &mut Cluster, node: usize, path: &Path) -> Vec<(i64, String)> {
+    let bytes = Bytes::copy_from_slice(cluster.world().disk(node).peek(path).expect("it exists"));
+    let mut found = Vec::new();
+    for batch in Batches::new(bytes).map_while(Result::ok).filter(|it| it.check_crc().is_ok()) {
+        let mut records = batch.records(1 << 20).expect("it is valid");
+        while let Some(record) = records.next_record().expect("it is valid") {
+            let key = String::from_utf8_lossy(record.key.unwrap_or_default());
+            found.push((record.offset.0, key.into_owned()));
+        }
+    }
+    found
+}
+
+fn stored(cluster: &mut Cluster, node: usize) -> Vec<(i64, String)> {
+    segments(cluster, node).iter().flat_map(|it| records_in(cluster, node, it)).collect()
+}
+
+fn has_key(cluster: &mut Cluster, node: usize, key: &str) -> bool {
+    stored(cluster, node).iter().any(|(_, it)| it == key)
+}
+
+/// Removes a segment of the stopped replica, with its indexes.
+fn remove(cluster: &mut Cluster, segment: &Path) {
+    for extension in ["log", "index", "timeindex"] {
+        cluster.world().disk(DAMAGED).uninstall(&segment.with_extension(extension));
+    }
+}
+
+fn counts(cluster: &mut Cluster) -> ReplicaCounts {
+    cluster.run_ms(1_100);
+    NodeReport::new(cluster.world().reports(DAMAGED)).replicas()
+}
+
+fn await_repair(cluster: &mut Cluster) -> ReplicaCounts {
+    cluster.wait_until("the damage is found and repaired", |it| {
+        let counts = counts(it);
+        counts.damages > 0 && counts.damaged == 0
+    });
+    counts(cluster)
+}
+
+#[test]
+fn a_lost_empty_segment_needs_no_absent_replica() {
+    let mut cluster = Cluster::with_brokers(3, BROKER);
+    cluster.create_topic("t", &[0, DAMAGED, 2], COMPACTED);
+    (0..8).for_each(|_| _ = cluster.write("t", ("same", VALUE)));
+    let first = segments(&mut cluster, DAMAGED).remove(0);
+    cluster.wait_until("the first segment is empty", |it| {
+        [0, DAMAGED].iter().all(|node| it.world().disk(*node).peek(&first) == Some(&[]))
+    });
+    cluster.stop(2);
+    cluster.stop(DAMAGED);
+    remove(&mut cluster, &first);
+    cluster.start(DAMAGED);
+    assert_eq!(await_repair(&mut cluster).lost_offsets, 0);
+    cluster.move_leader("t", &[DAMAGED, 0, 2]);
+    assert_eq!(cluster.fetch("t", 0).error_code, ErrorCode::NONE);
+}
+
+/// The second replica has copied a log with gaps, and has never compacted it.
+fn once_compacted() -> Cluster {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.create_topic("t", &[0], COMPACTED);
+    for key in 0..12 {
+        cluster.write("t", ("same", None));
+        cluster.write("t", (&key.to_string(), VALUE));
+    }
+    cluster.wait_until("it is compacted", |it| stored(it, 0).len() < 16);
+    cluster.alter(Entity::Topic("t"), &[("cleanup.policy", "delete")]);
+    cluster.move_leader("t", &[0, DAMAGED]);
+    cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
+    cluster.stop(DAMAGED);
+    cluster
+}
+
+#[test]
+fn the_gaps_of_an_earlier_compaction_are_no_loss() {
+    let mut cluster = once_compacted();
+    let before = stored(&mut cluster, DAMAGED);
+    segments(&mut cluster, DAMAGED)[..3].iter().for_each(|it| remove(&mut cluster, it));
+    cluster.start(DAMAGED);
+    assert_eq!(await_repair(&mut cluster).lost_offsets, 0);
+    assert_eq!(stored(&mut cluster, DAMAGED), before);
+}
+
+#[test]
+fn the_gaps_between_kafkas_segments_are_no_damage() {
+    let mut cluster = once_compacted();
+    // Kafka names a follower's segment after its first batch.
+    let renamed = segments(&mut cluster, DAMAGED).remove(2);
+    let (first, _) = records_in(&mut cluster, DAMAGED, &renamed).remove(0);
+    let new_path = renamed.with_file_name(format!("{first:020}.log"));
+    assert_ne!(new_path, renamed);
+    let bytes = cluster.world().disk(DAMAGED).peek(&renamed).expect("it exists").to_vec();
+    remove(&mut cluster, &renamed);
+    cluster.world().disk(DAMAGED).install(&new_path, &bytes);
+    cluster.start(DAMAGED);
+    cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
+    let counts = counts(&mut cluster);
+    assert_eq!((counts.damages, counts.lost_offsets), (0, 0));
+    cluster.move_leader("t", &[DAMAGED, 0]);
+    assert_eq!(cluster.fetch("t", first - 1).error_code, ErrorCode::NONE);
+}
+
+#[test]
+fn a_replica_whose_cleaner_lags_brings_no_deleted_key_back() {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.alter(Entity::Broker(0), &[("log.cleaner.backoff.ms", "3600000")]);
+    cluster.run_ms(200);
+    cluster.create_topic("t", &[0, DAMAGED], COMPACTED);
+    let mut keys = 0..;
+    let mut pad = |it: &mut Cluster| it.write("t", (&format!("{:?}", keys.next()), VALUE));
+    pad(&mut cluster);
+    cluster.write("t", ("customer", Some(b"erased")));
+    (0..4).for_each(|_| _ = pad(&mut cluster));
+    cluster.write("t", ("customer", None));
+    cluster.wait_until("the key and its tombstone are gone", |it| {
+        pad(it);
+        it.run_ms(300);
+        !has_key(it, DAMAGED, "customer")
+    });
+    assert!(has_key(&mut cluster, 0, "customer"));
+    let (before, first) =
+        (stored(&mut cluster, DAMAGED), segments(&mut cluster, DAMAGED).remove(0));
+    cluster.world().disk(DAMAGED).flip_bit(&first, 100);
+    await_repair(&mut cluster);
+    assert_eq!(stored(&mut cluster, DAMAGED), before);
+}
+
+#[test]
+fn a_tiered_log_restores_the_segments_that_were_not_copied() {
+    let tiering = [
+        ("remote.log.storage.system.enable", "true"),
+        ("remote.log.manager.task.interval.ms", "100"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("rlmm.config.remote.log.metadata.topic.replication.factor", "2"),
+        ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
+    ];
+    let mut cluster = Cluster::with_brokers(2, &[BROKER, &tiering].concat());
+    let topic = [
+        ("remote.storage.enable", "true"),
+        ("remote.copy.lag.bytes", "-1"),
+        ("remote.copy.lag.ms", "-1"),
+        ("internal.segment.bytes", "1000"),
+    ];
+    cluster.create_topic("t", &[0, DAMAGED], &topic);
+    (0..8).for_each(|_| _ = cluster.write("t", ("key", VALUE)));
+    cluster.stop(DAMAGED);
+    let before = stored(&mut cluster, DAMAGED);
+    segments(&mut cluster, DAMAGED)[..2].iter().for_each(|it| remove(&mut cluster, it));
+    cluster.start(DAMAGED);
+    assert_eq!(await_repair(&mut cluster).lost_offsets, 0);
+    assert_eq!(stored(&mut cluster, DAMAGED), before);
+}
