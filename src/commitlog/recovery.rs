@@ -1,9 +1,9 @@
 //! Creates a log's files, or loads and repairs those of an earlier run (`LogLoader`).
 //!
 //! A segment is either loaded, or recovered: every batch after its checkpoint is validated, and the
-//! indexes are rebuilt. Unless another replica can repair it, the log ends at the first invalid
-//! byte, and later segments are deleted. Those deletions, and the records above the recovery point,
-//! are synced before the log opens.
+//! indexes are rebuilt. If a crash can explain an invalid byte, the log ends there, and later
+//! segments are deleted. Those deletions, and the records above the recovery point, are synced
+//! before the log opens.
 //! `docs/contributing/log_recovery.md` lists the cases.
 
 mod checkpoints;
@@ -54,6 +54,7 @@ use crate::step::{LogStep, Step};
 
 use crate::segment_checkpoint::CheckpointName;
 use checkpoints::{CheckpointStage, FoundCheckpoints};
+use corrupt::Remedy;
 use epoch_flips::EpochFlips;
 use indexes::IndexStage;
 use producers::{ProducersStage, Resume};
@@ -151,8 +152,8 @@ pub(crate) struct Recovery {
     /// The damage that this recovery has found, or that an earlier run has recorded.
     findings: SortedSet<Finding>,
     record: DamageRecord,
-    /// Whether an earlier pass has shown that no corrupt segment can be kept.
-    must_truncate: bool,
+    /// Whether this is known to be the only log of its partition. A future replica is not.
+    is_sole_replica: bool,
     /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
@@ -254,7 +255,7 @@ impl Recovery {
     fn start_over(&mut self, out: &mut Out) {
         let mut fresh = Self::new(self.params.clone(), self.mode, self.restart.take(), out);
         fresh.flips.current = self.flips.current;
-        fresh.must_truncate = self.must_truncate;
+        fresh.is_sole_replica = self.is_sole_replica;
         *self = Self { set_aside: self.set_aside.take(), misplaced: self.misplaced, ..fresh };
     }
 
@@ -330,7 +331,7 @@ impl Recovery {
             kept_start: None,
             findings: SortedSet::new(),
             record: DamageRecord::default(),
-            must_truncate: false,
+            is_sole_replica: false,
             must_sync_directory: false,
             cases: Cases::default(),
         }
@@ -690,6 +691,7 @@ impl Recovery {
             is_index_refused: false,
             rewritten: None,
             offered: None,
+            keeps_later: false,
             follows,
         })
     }
@@ -748,7 +750,7 @@ impl Recovery {
     }
 
     /// Finishes a segment. The log ends with it if it has invalid bytes or batches are missing.
-    fn end_segment(&mut self, now: Now, walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {
+    fn end_segment(&mut self, now: Now, mut walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {
         let end = walk.end;
         let reaches = end.max(self.found.log_start_offset);
         let is_continued = self.waiting.front().is_some_and(|next| next.base <= reaches);
@@ -760,8 +762,10 @@ impl Recovery {
             )));
         }
         let Some(invalid) = walk.invalid else { return self.check_gap(now, walk, out) };
-        if self.may_keep_corrupt() {
-            return Ok(self.keep_corrupt(&walk, out));
+        match self.choose_remedy(&walk) {
+            Remedy::Repair => return Ok(self.keep_corrupt(*walk, out)),
+            Remedy::EndSegment => walk.keeps_later = true,
+            Remedy::EndLog => {}
         }
         let lost = walk.files.log_bytes - walk.valid_bytes;
         let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
@@ -781,7 +785,7 @@ impl Recovery {
             self.stage = Stage::SettingAside(walk, Box::new(transfer));
             return Ok(Progress::Pending);
         }
-        let Some(files) = self.waiting.pop_back() else {
+        let Some(files) = self.waiting.pop_back_if(|_| !walk.keeps_later) else {
             return self.on_segment(now, *walk, out);
         };
         let segment = files.segment(0);

@@ -15,15 +15,6 @@ impl Recovery {
     /// Runs after the last segment. Ensures that the log has a segment and reaches its start
     /// offset.
     pub(super) fn end(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
-        if self.has_hidden_transactions() {
-            self.must_truncate = true;
-            self.walk_again(out);
-            return Ok(Progress::Pending);
-        }
-        self.complete(now, out)
-    }
-
-    fn complete(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
         let start = self.found.log_start_offset;
         let mut outstanding = 0;
         if !self.segments.is_empty() && self.last.end < start {

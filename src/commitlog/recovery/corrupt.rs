@@ -1,7 +1,14 @@
-//! Keeps a corrupt sealed segment for its repair, instead of ending the log there (decision 0083).
+//! Decides what an invalid batch costs the log (decision 0083).
 //!
-//! The segment gets no indexes, because they would describe only its intact part. Every start
-//! therefore finds the damage again, until the repair has replaced the files.
+//! | First rule that applies | Action |
+//! |---|---|
+//! | A crash can explain it, or no later segment exists. | The log ends there. |
+//! | The partition has one replica. | The segment ends there, as in Kafka. |
+//! | The rest of the segment may hide the state of a transaction. | The log ends there. |
+//! | Otherwise | The segment stays as it is, for its repair. |
+//!
+//! A kept segment has no `.index`, because a new one would describe only its intact part. Every
+//! start therefore finds the damage again, until the repair has replaced the files.
 
 use io_api::FileEffect;
 
@@ -10,38 +17,47 @@ use super::{Out, Progress, Recovery, STEP, Stage};
 use crate::damage_record::Finding;
 use crate::names;
 use crate::recovery_case::Case;
+use crate::segment::SegmentFiles;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    EndLog,
+    EndSegment,
+    Repair,
+}
 
 impl Recovery {
-    /// Whether another replica can replace the invalid bytes of the walked segment. No crash may
-    /// explain them, or the other replicas may have lost the same records.
-    pub(super) fn may_keep_corrupt(&self) -> bool {
-        self.params.config.is_replicated
-            && !self.must_truncate
-            && self.waiting.front().is_some_and(|next| self.is_durable_below(next.base))
+    pub(super) fn choose_remedy(&self, walk: &Walk) -> Remedy {
+        let next = self.waiting.front().map(|next| next.base);
+        let Some(next) = next.filter(|next| self.is_durable_below(*next)) else {
+            return Remedy::EndLog;
+        };
+        // Only these files describe the transactions of the unreadable batches. Whoever deletes the
+        // `.timeindex` may have deleted the `.txnindex` too.
+        let is_described = self.rebuild.found.contains(&next)
+            && walk.files.time_index_bytes > 0
+            && !self.has(Case::AbortedUnreadable);
+        let has_transactions = self.rebuild.has_transactions()
+            || walk.files.has_aborted
+            || self.waiting.iter().any(|it| it.has_aborted);
+        if self.is_sole_replica {
+            Remedy::EndSegment
+        } else if self.params.config.is_replicated && (is_described || !has_transactions) {
+            Remedy::Repair
+        } else {
+            Remedy::EndLog
+        }
     }
 
-    /// Whether a kept segment hides batches that decide which transactions are open or aborted.
-    /// Only a truncation restores that state. After one, the log has it in memory.
-    pub(super) fn has_hidden_transactions(&self) -> bool {
-        let has_aborted = || self.segments.iter().any(|it| it.has_aborted);
-        self.has(Case::CorruptSealed)
-            && !self.must_truncate
-            && !self.is_reload()
-            && (self.rebuild.has_transactions() || has_aborted())
-    }
-
-    /// Adds the segment to the log as it is.
-    pub(super) fn keep_corrupt(&mut self, walk: &Walk, out: &mut Out) -> Progress {
+    /// Has the segment loaded like an intact one.
+    pub(super) fn keep_corrupt(&mut self, walk: Walk, out: &mut Out) -> Progress {
         let (base, from) = (walk.files.base, walk.end);
         let next = self.waiting.front().expect("a sealed segment has a successor").base;
         self.note(Case::CorruptSealed, format_args!("keeping segment {base} for its repair"));
         self.findings.insert(Finding::Corrupt(from.min(next.plus(-1))));
         self.recovered.retain(|it| *it != base);
-        let bytes = u32::try_from(walk.files.log_bytes).expect("oversized segments were rejected");
-        let mut segment = walk.files.segment(bytes);
-        segment.set_log(walk.log.clone());
-        segment.offset_entries = 0;
-        self.segments.push(segment);
+        self.recovers_from = self.recovers_from.max(next);
+        self.waiting.push_front(SegmentFiles { index_bytes: Some(0), ..walk.files });
         if walk.follows {
             self.rebuild.skip_to(next);
         }

@@ -35,7 +35,7 @@ impl Recovery {
         } else {
             return None;
         };
-        let later = self.waiting.back();
+        let later = self.waiting.back().filter(|_| !walk.keeps_later);
         let (files, start) = later.map_or((&walk.files, walk.valid_bytes), |files| (files, 0));
         let previous = walk.offered.replace(files.base);
         if previous.is_none() && !budget.is_unconfirmed() {

@@ -12,6 +12,7 @@ impl Recovery {
     pub(crate) fn set_replicated(&mut self, is_replicated: bool, epoch: LeaderEpoch) {
         self.flips.current = is_replicated.then_some(epoch);
         self.params.config.is_replicated = is_replicated;
+        self.is_sole_replica = !is_replicated && !self.is_reload();
     }
 
     /// The log start offset, if that lies below the `first` segment although nothing has recorded

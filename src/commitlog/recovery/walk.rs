@@ -27,6 +27,8 @@ pub(super) struct Walk {
     pub(super) rewritten: Option<(u64, u32)>,
     /// The segment that was last offered to be set aside.
     pub(super) offered: Option<Offset>,
+    /// Whether the later segments stay although this one ends at an invalid batch.
+    pub(super) keeps_later: bool,
     /// Set if the last valid batch follows a gap.
     pub(super) jump: Option<Jump>,
     /// The position of a batch that an earlier walk has found to be misplaced.

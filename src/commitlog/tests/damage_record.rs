@@ -3,7 +3,8 @@
 use base::{ProducerEpoch, ProducerId};
 
 use super::repair::{
-    END, batch_bytes, builder, check, config, content, fill, flip, from, healthy, repair, without,
+    END, abort_marker, batch_bytes, builder, check, config, content, fill, flip, from, healthy,
+    repair, without,
 };
 use super::*;
 use crate::{Case, Tiering};
@@ -180,20 +181,58 @@ fn recovery_keeps_a_corrupt_sealed_segment_for_its_repair() {
     assert_eq!(Vec::from_iter(cases.iter()), [Case::Leftover]);
 }
 
-#[test]
-fn recovery_truncates_where_no_repair_could_restore_the_log() {
-    let sole = LogConfig { is_replicated: false, ..config() };
-    let unsynced = Checkpoints { recovery_point: Offset(6), ..Checkpoints::default() };
-    let mut transactional = healthy();
+/// A transaction begins in the first segment, and is aborted at the end of the second.
+fn with_transaction() -> Bench {
+    let mut bench = Bench::create(config());
     let begin = |it: BatchBuilder| it.producer(ProducerId(9), ProducerEpoch(0), 0).transactional();
-    transactional.log.append(transactional.now, &[appended(&builder(END, begin))]).unwrap();
+    for base in [0, 2, 4, 6, 8] {
+        bench.log.append(bench.now, &[appended(&builder(Offset(base), begin))]).unwrap();
+    }
+    bench.log.append(bench.now, &[appended(&abort_marker(Offset(10), begin))]).unwrap();
+    fill(bench)
+}
+
+#[test]
+fn a_kept_segment_keeps_the_transactions_that_its_other_files_describe() {
+    let mut bench = with_transaction();
+    flip(&mut bench, 6, 70);
+    let mut bench = Bench::open(without_extensions(bench.close(), &[".index"]), config(), clean());
+    for _ in ["before the repair", "after it"] {
+        let aborted = bench.log.aborted_transactions(Offset(0), END).map(|it| it.last_offset);
+        assert_eq!(Vec::from_iter(aborted), [Offset(10)]);
+        assert_eq!(bench.log.first_unstable_offset(bench.log.end_offset()), None);
+        repair(&mut bench, &mut with_transaction());
+        bench = Bench::open(bench.close(), config(), clean());
+    }
+    assert_eq!(content(&bench), content(&with_transaction()));
+}
+
+#[test]
+fn recovery_ends_the_log_where_no_repair_could_restore_it() {
+    let future = LogConfig { is_replicated: false, ..config() };
+    let unsynced = Checkpoints { recovery_point: Offset(6), ..Checkpoints::default() };
     for (bench, config, found) in [
-        (healthy(), sole, crashed()),
+        (healthy(), future, crashed()),
         (healthy(), config(), unsynced),
-        (transactional, config(), crashed()),
+        (with_transaction(), config(), crashed()),
     ] {
         let bench = recover_corrupt(bench, config, found);
         assert_eq!(bench.log.end_offset(), Offset(8));
         assert!(!bench.log.has_damaged_segments());
     }
+}
+
+#[test]
+fn a_sole_replica_sets_aside_only_the_rest_of_a_corrupt_sealed_segment() {
+    let (mut bench, mut out) = (healthy(), Vec::new());
+    flip(&mut bench, 6, batch_bytes() + 70);
+    let mut log = Log::open(harness::params(config()), clean(), &mut out);
+    log.set_replicated(false, LeaderEpoch(0));
+    log.set_corrupt_aside(crate::SetAsideFiles::new(1 << 20), END);
+    let mut bench = Bench::run_new(without_extensions(bench.close(), &[".index"]), log, out);
+    let offsets =
+        bench.consume(Offset(0), END, 200).into_iter().map(|it| it.header().base_offset.0);
+    assert!(offsets.eq((0..30).step_by(2).filter(|it| !(8..12).contains(it))));
+    let aside = bench.disk.files.iter().filter(|(path, _)| !path.starts_with(harness::DIRECTORY));
+    assert_eq!(Vec::from_iter(aside.map(|(_, it)| it.len())), [2 * batch_bytes()]);
 }

@@ -189,6 +189,15 @@ fn a_restored_marker_aborts_its_transaction_again() {
     });
 }
 
+pub(super) fn abort_marker(base: Offset, begin: fn(BatchBuilder) -> BatchBuilder) -> Batch {
+    let marker = BatchBuilder::new(base, Compression::None).leader_epoch(LeaderEpoch(0));
+    let mut marker = begin(marker).control();
+    let (key, value) =
+        (ControlKey::new(ControlType::Abort).write(), records::end_transaction_marker(0));
+    marker.append(&NewRecord { key: Some(&key), value: Some(&value), ..NewRecord::default() });
+    marker.build()
+}
+
 fn restore_marker(config: LogConfig, change_source: fn(&mut Disk)) {
     let config = || config.clone();
     let mut source = Bench::create(config());
@@ -196,12 +205,7 @@ fn restore_marker(config: LogConfig, change_source: fn(&mut Disk)) {
     for base in [0, 2, 4] {
         source.log.append(source.now, &[appended(&builder(Offset(base), begin))]).unwrap();
     }
-    let marker = BatchBuilder::new(Offset(6), Compression::None).leader_epoch(LeaderEpoch(0));
-    let mut marker = begin(marker).control();
-    let (key, value) =
-        (ControlKey::new(ControlType::Abort).write(), records::end_transaction_marker(0));
-    marker.append(&NewRecord { key: Some(&key), value: Some(&value), ..NewRecord::default() });
-    source.log.append(source.now, &[appended(&marker.build())]).unwrap();
+    source.log.append(source.now, &[appended(&abort_marker(Offset(6), begin))]).unwrap();
     let mut disk = fill(source).close();
     let mut damaged = disk.clone();
     damaged.files.remove(&Bench::path(&format!("{:020}.log", 6)));
