@@ -39,7 +39,9 @@ fn removed_segments_are_restored_and_no_other_replica_drops_them() {
         assert!(cluster.client().read_values(topic, 0) == expected, "{topic}");
         cluster.assert_identical_replicas(topic, 0);
     }
-    cluster.node(1).await_log("no replica has these records");
+    // The replica that asks first reports the loss.
+    let logs = [1, 2].map(|id| cluster.node(id).log_text()).concat();
+    assert!(logs.contains("no replica has these records partition=gap-0"), "{logs}");
 }
 
 #[test]
@@ -124,14 +126,27 @@ fn a_file_that_cannot_be_sent_or_compacted_is_restored_despite_client_quotas() {
     }
 }
 
+/// Follows "Skip a corrupt batch".
 #[test]
-fn consume_prints_the_records_before_a_corrupt_batch() {
+fn a_consumer_stops_at_a_corrupt_batch_and_the_manual_skips_only_that() {
     let mut cluster = Cluster::start(1, 1, &[]);
     cluster.client().create_assigned_topic("orders", &[&[1]], &[]);
     cluster.client().produce("orders", 0, &["intact"]);
     cluster.client().produce("orders", 0, &values()[..1]);
+    cluster.client().produce("orders", 0, &["later"]);
     flip(&mut cluster, 1, "orders", 0);
     assert_eq!(run(&mut cluster, "consume orders -e").fails().says("CRC").stdout, "intact\n");
+    run(&mut cluster, "cluster repair --topic orders").ok();
+    cluster.node(1).await_log("partition=orders-0 segment=0 from=1 ");
+
+    let segment = files(&mut cluster, 1, "orders").remove(0);
+    let dump = cluster.node(1).tool(&format!("dump-log --files {}", segment.display())).ok().stdout;
+    let mut batches = dump.lines().skip_while(|it| !it.starts_with("baseOffset: 1 "));
+    let valid = batches.find(|it| it.contains("isvalid: true")).expect("a later batch is intact");
+    let offset = valid.split(' ').nth(1).expect("it has a base offset");
+    let reset = "group reset readers --create -y --topic orders --partition 0 --to-offset";
+    run(&mut cluster, &format!("{reset} {offset}")).ok();
+    assert_eq!(run(&mut cluster, "consume orders -e -g readers").ok().stdout, "later\n");
 }
 
 #[test]
