@@ -44,7 +44,7 @@ pub(crate) use offset_map::OffsetMap;
 pub(crate) use ordered::{Corruption, KeyedRecord, Ordered, OrderedKeys, check_offsets};
 pub(crate) use output::CleanedSegment;
 pub use patch::CopiedBatches;
-pub(crate) use patch::{Patch, is_intact};
+pub(crate) use patch::{Patch, is_intact, piece_bytes};
 pub(crate) use transactions::{Fate, OpenTransactions};
 
 use round::Round;

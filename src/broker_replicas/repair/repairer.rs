@@ -13,7 +13,7 @@
 use std::ops::Range;
 
 use base::{Duration, Instant, Loan, NodeId, Offset, Random, SortedMap, Token};
-use commitlog::{CopiedBatches, DeletedKeys, KeyPass};
+use commitlog::{CopiedBatches, CopySpace, DeletedKeys, KeyPass};
 use shard_messages::PartitionKey;
 
 use super::inquiry::{Absence, Inquiry, Outcome};
@@ -58,6 +58,8 @@ struct Attempt {
     scanned: Vec<NodeId>,
     hash_seed: u64,
     obstacle: Option<Obstacle>,
+    /// `None` while the rewrite has no batches to store.
+    space: Option<CopySpace>,
     _permit: Loan,
 }
 
@@ -198,6 +200,7 @@ impl Repairer {
             scanned: Vec::new(),
             hash_seed: self.random.next_u64(),
             obstacle: None,
+            space: None,
             _permit,
         };
         Some((attempt, stage))
@@ -215,6 +218,10 @@ impl Step<'_, '_> {
     fn advance(&mut self, attempt: &mut Attempt, stage: Stage) -> Option<Stage> {
         let (log, now) = (self.log(), self.cx.now.mono);
         if !log.is_open() || log.is_loading() {
+            return None;
+        }
+        if attempt.space.is_some() && self.storage.logs().needs_room(log.directory()) {
+            attempt.obstacle = Some(Obstacle::NoSpace);
             return None;
         }
         let wanted = log.wanted_range();
@@ -262,10 +269,7 @@ impl Step<'_, '_> {
         if now > attempt.started_at + START_TIMEOUT || !log.has_damaged_segments() {
             return None;
         }
-        if self.storage.logs().space(log.directory()).is_full() {
-            attempt.obstacle = Some(Obstacle::NoSpace);
-            return None;
-        }
+        self.reserve(attempt, log.repair_bytes(&attempt.damage, first.as_ref()))?;
         if !self.storage.start_repair(self.cx, self.token, (attempt.damage.start, first.as_ref())) {
             return Some(Stage::Starting(first));
         }
@@ -273,10 +277,25 @@ impl Step<'_, '_> {
         Some(Stage::Writing)
     }
 
+    /// Reserves disk space, unless the attempt has done so. `None` if there is too little. Marking a
+    /// gap takes none, and its readers must not wait for a margin.
+    fn reserve(&self, attempt: &mut Attempt, bytes: u64) -> Option<()> {
+        let (logs, directory) = (self.storage.logs(), self.log().directory());
+        if bytes > 0 && attempt.space.is_none() {
+            attempt.space = logs.reserve_for_copy(directory, bytes);
+        }
+        let has_room = !logs.space(directory).is_full() && (bytes == 0 || attempt.space.is_some());
+        if !has_room {
+            attempt.obstacle = Some(Obstacle::NoSpace);
+        }
+        has_room.then_some(())
+    }
+
     fn fetch(&mut self, attempt: &mut Attempt, mut inquiry: Inquiry) -> Option<Stage> {
         match self.ask(attempt, &mut inquiry) {
             None => Some(Stage::Fetching(inquiry)),
             Some(Outcome::Found { batches, .. }) => {
+                self.reserve(attempt, self.log().repair_bytes(&inquiry.wanted, Some(&batches)))?;
                 Some(self.take(attempt, inquiry.wanted, batches))
             }
             Some(Outcome::Absent(absence)) => match self.give_up(inquiry.wanted.start, &absence) {
@@ -431,7 +450,7 @@ impl Step<'_, '_> {
         if has_failed && failures.is_power_of_two() {
             self.report_failure(attempt);
         }
-        let is_lasting = has_failed && attempt.obstacle.is_some();
+        let is_lasting = has_failed && attempt.obstacle == Some(Obstacle::NoIntactCopy);
         self.storage.logs_mut().run(self.cx, self.token, |log, _, effects, _| {
             log.postpone_repair(damage.start, is_lasting, effects);
         });

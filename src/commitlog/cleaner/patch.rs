@@ -11,6 +11,7 @@ use records::{BatchHeader, HEADER_BYTES, StoredBatch};
 use super::earlier::EarlierTransactions;
 use super::{CleanedSegment, CleanerContext};
 use crate::aborted::AbortedTransaction;
+use crate::config::LogConfig;
 use crate::index;
 
 /// The size of one read, unless a single batch is larger.
@@ -231,7 +232,7 @@ impl Patch {
         aborted_from: Option<Offset>,
     ) {
         let (header, size) = (stored.batch.header(), stored.bytes.len() as u32);
-        let limit = if cx.config.compact { COMPACTED_PIECE_BYTES } else { cx.config.segment_bytes };
+        let limit = piece_bytes(cx.config);
         let bytes = self.output.bytes();
         if !index::fits(self.output.segment().base, header.last_offset())
             || (self.is_file_gone && bytes > 0 && bytes.saturating_add(size) > limit)
@@ -255,6 +256,11 @@ impl Patch {
         self.local.position += u64::from(size);
         self.local.length = self.local.length.saturating_sub(size);
     }
+}
+
+/// The most that one rewrite restores of missing records.
+pub(crate) fn piece_bytes(config: &LogConfig) -> u32 {
+    if config.compact { COMPACTED_PIECE_BYTES } else { config.segment_bytes }
 }
 
 /// The position among `aborted` of the transaction to which a batch belongs.

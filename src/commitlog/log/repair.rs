@@ -10,7 +10,7 @@ use bytes::Bytes;
 use records::StoredBatch;
 
 use super::Log;
-use crate::cleaner::{CopiedBatches, DeletedKeys, Patch, is_intact};
+use crate::cleaner::{CopiedBatches, DeletedKeys, Patch, is_intact, piece_bytes};
 use crate::integrity::DamageKind;
 use crate::step::{LogEffects, LogEvent};
 
@@ -120,9 +120,16 @@ impl Log {
         self.segments.end_of(self.segments.index_containing(offset))
     }
 
-    /// The disk space that a repair of the segment with `offset` is known to need.
-    pub fn repair_bytes(&self, offset: Offset) -> u64 {
-        self.segments.get(self.segments.index_containing(offset)).map_or(0, |it| it.bytes.into())
+    /// The disk space for one rewrite of `damage`. The size of missing records is estimated from
+    /// their `first` batches on another replica.
+    pub fn repair_bytes(&self, damage: &Range<Offset>, first: Option<&CopiedBatches>) -> u64 {
+        let own = self.segments[self.segments.index_containing(damage.start)].bytes;
+        let estimate = first.map_or(0, |it| {
+            let (copied, all) =
+                (it.end().0.abs_diff(damage.start.0), damage.end.0.abs_diff(damage.start.0));
+            (it.bytes() as u64).saturating_mul(all) / copied.max(1)
+        });
+        if own > 0 { own.into() } else { estimate.min(piece_bytes(&self.config).into()) }
     }
 
     /// For a compacted topic, an empty set of the keys that no repair may bring back. It is filled

@@ -190,3 +190,31 @@ fn a_tiered_log_restores_the_segments_that_were_not_copied() {
     assert_eq!(await_repair(&mut cluster).lost_offsets, 0);
     assert_eq!(stored(&mut cluster, DAMAGED), before);
 }
+
+#[test]
+fn a_repair_waits_for_space_instead_of_filling_the_disk() {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.create_topic("t", &[0, DAMAGED], &[("internal.segment.bytes", "4000000")]);
+    cluster.create_topic("other", &[DAMAGED], &[]);
+    (0..5).for_each(|_| _ = cluster.write("t", ("key", Some(&vec![7; 900_000]))));
+    let used = cluster.world().disk(DAMAGED).used_bytes();
+    cluster.world().disk(DAMAGED).set_capacity_bytes(used + 3_000_000);
+    cluster.run_ms(10_000);
+    let (before, first) =
+        (stored(&mut cluster, DAMAGED), segments(&mut cluster, DAMAGED).remove(0));
+    cluster.world().disk(DAMAGED).flip_bit(&first, 100);
+    cluster.world().observe_changes(DAMAGED, |disk, _| {
+        let is_rewritten = disk.files().iter().any(|it| it.extension() == Some("cleaned".as_ref()));
+        assert!(!is_rewritten, "the segment is larger than the free space");
+        None
+    });
+    for _ in 0..50 {
+        cluster.write("other", ("key", VALUE));
+        cluster.run_ms(200);
+    }
+    assert_eq!(counts(&mut cluster).damaged, 1);
+    cluster.world().observe_changes(DAMAGED, |_, _| None);
+    cluster.world().disk(DAMAGED).set_capacity_bytes(used + (1 << 30));
+    await_repair(&mut cluster);
+    assert_eq!(stored(&mut cluster, DAMAGED), before);
+}
