@@ -9,7 +9,7 @@ use faultfs::Unsynced;
 use crate::load::checkpointed::{
     RECORD_BYTES, check_records, checkpoints, write, write_checkpointed,
 };
-use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
+use crate::mixed::versions_campaign::{THIRD_RELEASE, released};
 use crate::monitoring::{add_admin_listener, get};
 use crate::procedures::passes_on;
 
@@ -108,8 +108,8 @@ fn kafka_continues_a_killed_node_and_leaves_no_checkpoint() {
 mod campaign {
     #[test]
     #[ignore = "a campaign"]
-    fn checkpoints_under_the_previous_release() {
-        super::continue_with(super::released(super::PREVIOUS_RELEASE));
+    fn checkpoints_under_the_third_release() {
+        super::continue_with(super::released(super::THIRD_RELEASE));
     }
 }
 

@@ -16,7 +16,9 @@ const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 const FIRST_RELEASE: &str = "ced499e";
 /// It replicates only with plain Fetch requests.
 pub(crate) const SECOND_RELEASE: &str = "80138bd9";
-pub(crate) const PREVIOUS_RELEASE: &str = "37d40752";
+/// It is the last without segment checkpoints.
+pub(crate) const THIRD_RELEASE: &str = "37d40752";
+const PREVIOUS_RELEASE: &str = "44d35137";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
@@ -58,6 +60,12 @@ fn from_first_release() {
 fn from_second_release() {
     let released = released(SECOND_RELEASE);
     roll_and_return(MixedCluster::start(&Layout::default(), |_| released.clone()), &released);
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_third_release() {
+    roll_under_perf_test(&released(THIRD_RELEASE));
 }
 
 #[test]

@@ -35,6 +35,10 @@ const PROCEDURES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "Skip a corrupt batch",
+        &["damaged_replicas::a_consumer_stops_at_a_corrupt_batch_and_the_manual_skips_only_that"],
+    ),
+    (
         "Replace a failed disk",
         &[
             "procedures::disks::failed_disk_is_evacuated",
