@@ -86,6 +86,8 @@ pub struct Budgets {
     pub(crate) scrub: SharedRate,
     /// Other checks and repairs, which get what one cold reader is guaranteed.
     pub(crate) repairs: SharedRate,
+    /// The checks after a crash get as much again, or those of all shards would starve a repair.
+    pub(crate) verification: SharedRate,
     /// The segments that are being repaired.
     pub(crate) rewrites: SharedMemory,
     /// `max.incremental.fetch.session.cache.slots`.
@@ -147,6 +149,7 @@ impl Budgets {
             scrub: fixed_rate(settings.corelane_log_scrub_rate),
             rewrites: SharedMemory::new(REWRITES_MAX),
             repairs: fixed_rate(settings.corelane_cold_read_min_rate),
+            verification: fixed_rate(settings.corelane_cold_read_min_rate),
             remote_tasks: remote_tasks(resources),
             remote_reads: remote_reads(resources).with_windows(windows.clone()),
             windows,

@@ -1,6 +1,6 @@
 //! Runs the checks that are due, the most urgent first, and beside them the background scrub.
 
-use base::{Duration, Instant, Offset, Random, SharedRate, SortedMap, SortedSet, millis};
+use base::{Duration, Instant, Offset, Random, SortedMap, SortedSet, millis};
 use bytes::Bytes;
 use commitlog::{CheckReason, SegmentCheck};
 use io_api::{FileEffect, FileSlice, IoResult};
@@ -42,24 +42,18 @@ struct Reader {
     is_reading: bool,
     /// `None` without work.
     resume_at: Option<Instant>,
-    rate: SharedRate,
 }
 
 impl Checker {
     pub(super) fn new(setup: &Setup, random: Random) -> Self {
-        let reader = |rate: &SharedRate, resume_at| Reader {
-            check: None,
-            is_reading: false,
-            resume_at,
-            rate: rate.clone(),
-        };
+        let reader = |resume_at| Reader { check: None, is_reading: false, resume_at };
         let is_scrubbing = setup.config.simple.corelane_log_scrub_rate > 0;
         Self {
             due: SortedSet::new(),
             postponed: SortedSet::new(),
             cleared: SortedMap::new(),
-            urgent: reader(&setup.budgets.repairs, None),
-            scrub: reader(&setup.budgets.scrub, is_scrubbing.then_some(Instant::ZERO)),
+            urgent: reader(None),
+            scrub: reader(is_scrubbing.then_some(Instant::ZERO)),
             pass: Vec::new(),
             next_pass_at: None,
             random,
@@ -187,7 +181,12 @@ impl Reader {
             self.resume_at = Some(now + BUSY_BACKOFF);
             return;
         }
-        let delay = self.rate.record(now, length.max(READ_COST_MIN) as usize);
+        let rate = match check_reason {
+            CheckReason::Scrub => &cx.setup.budgets.scrub,
+            CheckReason::Unverified => &cx.setup.budgets.verification,
+            _ => &cx.setup.budgets.repairs,
+        };
+        let delay = rate.record(now, length.max(READ_COST_MIN) as usize);
         (self.is_reading, self.resume_at) = (true, Some(now + delay));
         let read = FileEffect::Read { token: is_scrub, file, position, length };
         cx.files.file(cx.effects, read, |is_scrub| FileStep::Check { is_scrub });

@@ -106,7 +106,7 @@ impl Log {
     pub fn due_check(&self) -> Option<(CheckReason, Offset)> {
         let (integrity, segments) = (&self.integrity, &self.segments);
         let mut traced =
-            integrity.traces.iter().map(|it| &segments[segments.index_containing(*it)]);
+            integrity.traces.iter().filter_map(|it| segments.get(segments.index_containing(*it)));
         let traced = traced.find(|it| integrity.unchecked_ends.contains(&it.base));
         let queues = [
             (CheckReason::Suspicion, integrity.suspects.first()),
