@@ -17,7 +17,7 @@ use crate::outcome::{v0, versioned};
 use crate::params::Params;
 use crate::safe_stop::PermittedStops;
 use crate::sessions::Sessions;
-use crate::{ApiError, Proposal};
+use crate::{ApiError, Proposal, damage};
 
 /// Handles BrokerRegistration, and responds with the broker epoch. `new_epoch` is the offset of the
 /// proposal's first record. With `has_session`, only the registered incarnation may use the id.
@@ -244,6 +244,7 @@ pub fn heartbeat(
         change.cordoned_log_dirs = Some(cordoned.clone());
         records.push(versioned(change, 3));
     }
+    records.extend(damage::on_heartbeat(image, broker, request));
     let is_fenced = matches!(next, State::Fenced | State::ShutdownNow);
     let should_shut_down = next == State::ShutdownNow;
     let response = BrokerHeartbeatResponse {
@@ -420,6 +421,7 @@ pub fn unregister_broker(
         broker = %id,
         "unregistering broker"
     );
+    records.extend(damage::deletion(image, id));
     records.push(v0(UnregisterBrokerRecord {
         broker_id: id.0,
         broker_epoch: broker.epoch,

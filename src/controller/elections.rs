@@ -131,12 +131,26 @@ pub(crate) const ELECTIONS_PER_BATCH_MAX: Tunable = Tunable::new("elections", 1,
 /// Elects preferred leaders (`auto.leader.rebalance.enable`). Responds whether more may remain.
 pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     elect_where(params, image, |topic, index, partition| {
-        if partition.replicas.first() == Some(&partition.leader) {
+        if partition.replicas.first() == Some(&partition.leader)
+            || is_leader_in_better_condition(image, (topic.id, index))
+        {
             return None;
         }
         let mut change = PartitionChange::new(params, image, topic, index, partition);
         change.election = Election::Preferred;
         change.versioned()
+    })
+}
+
+/// Whether an automatic preferred election must wait for a repair or a verification. An operator's
+/// election does not wait, as in Kafka.
+pub(crate) fn is_leader_in_better_condition(
+    image: &Image,
+    id @ (topic, index): PartitionId,
+) -> bool {
+    image.partition(topic, index).is_some_and(|partition| {
+        let preferred = partition.replicas.first().map(|it| image.condition(*it, id));
+        Some(image.condition(partition.leader, id)) < preferred
     })
 }
 

@@ -16,6 +16,7 @@ pub mod balancing;
 mod brokers;
 mod configs;
 mod controllers;
+mod damage;
 mod describe_configs;
 mod directories;
 mod elections;
@@ -57,6 +58,7 @@ pub use configs::{
     replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};
+pub use damage::HeldReassignments;
 pub use describe_configs::{DescribeBudget, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
 pub use elections::{UncleanChoices, balance_leaders, elect_leaders, elect_unclean_leaders};

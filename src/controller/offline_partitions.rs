@@ -191,7 +191,7 @@ impl OfflinePartitions {
     fn replicas(&self, id: PartitionId) -> Option<Vec<Replica>> {
         let (_, partition) = offline(&self.image, id)?;
         let view = PartitionView { image: &self.image, partition };
-        Some(self.entries.get(&id)?.evidence.replicas(view, &self.silent))
+        Some(self.entries.get(&id)?.evidence.replicas(id, view, &self.silent))
     }
 
     fn decide(

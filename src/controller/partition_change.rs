@@ -8,6 +8,7 @@ use metadata::{
 use protocol::PartitionChangeRecord;
 
 use crate::assignment::new_directory;
+use crate::damage::repair_source;
 use crate::outcome::versioned;
 use crate::params::Params;
 
@@ -83,6 +84,17 @@ impl Assignment {
         (is_complete && !would_be_empty)
             .then(|| (Self { replicas, removing: Vec::new(), adding: Vec::new() }, isr))
     }
+}
+
+/// Whether a change completes a reassignment.
+#[derive(Debug)]
+pub(crate) enum Completion {
+    /// None is running, or its replicas are not in sync yet.
+    Pending,
+    /// The remaining in-sync replicas are damaged, and may need the records of `source`.
+    AwaitsRepair { source: NodeId },
+    /// It ends with this assignment and ISR.
+    Ready { assignment: Assignment, isr: Vec<NodeId> },
 }
 
 /// The features and topic configs that affect a partition change.
@@ -177,10 +189,21 @@ impl<'a> PartitionChange<'a> {
             (Some(replica), true, true);
     }
 
+    pub(crate) fn completion(&self) -> Completion {
+        let Some((assignment, isr)) = self.assignment.completed(&self.isr) else {
+            return Completion::Pending;
+        };
+        let partition = ((self.topic.id, self.index), self.partition);
+        match repair_source(self.image, partition, &isr, &self.assignment.removing) {
+            Some(source) => Completion::AwaitsRepair { source },
+            None => Completion::Ready { assignment, isr },
+        }
+    }
+
     /// The record of the change, unless nothing changes.
     pub(crate) fn record(mut self) -> Option<PartitionChangeRecord> {
         let (rules, partition) = (self.rules, self.partition);
-        if let Some((assignment, isr)) = self.assignment.completed(&self.isr) {
+        if let Completion::Ready { assignment, isr } = self.completion() {
             (self.assignment, self.isr) = (assignment, isr);
         }
         let mut elr = self.target_elr();
@@ -342,7 +365,10 @@ impl<'a> PartitionChange<'a> {
         if is_clean_candidate(partition.leader) {
             return (partition.leader, false);
         }
-        let best = replicas.filter(|replica| is_clean_candidate(*replica)).min_by_key(rank);
+        // Damage only breaks ties, because a damaged leader cannot hand over to a worse rank.
+        let condition = |replica| self.image.condition(replica, (self.topic.id, self.index));
+        let candidates = replicas.filter(|replica| is_clean_candidate(*replica));
+        let best = candidates.min_by_key(|replica| (rank(replica), condition(*replica)));
         (best.unwrap_or(NodeId::NONE), false)
     }
 }

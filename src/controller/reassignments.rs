@@ -18,6 +18,7 @@ use protocol::{
 };
 
 use crate::assignment::check_manual;
+use crate::damage::repair_source;
 use crate::outcome::code_and_message;
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, ElectionRules, PartitionChange};
@@ -213,6 +214,16 @@ fn cancel<'a>(
     change.assignment.removing.clear();
     change.assignment.adding.clear();
     change.isr.retain(stays);
+    // A replica that is still catching up was never needed, so a stuck move can be cancelled.
+    let added = Vec::from_iter(partition.isr.iter().copied().filter(|node| !stays(node)));
+    if let Some(source) = repair_source(image, ((topic.id, index), partition), &change.isr, &added)
+    {
+        return reject(format!(
+            "Cannot cancel the reassignment of {}-{index}: the original in-sync replicas are \
+             damaged. Wait for their repair from broker {source}, or set a target that includes it.",
+            topic.name
+        ));
+    }
     if change.isr.is_empty() {
         let Some(first) = change.assignment.replicas.first() else {
             let message = "Cancelling would leave the partition without replicas.";

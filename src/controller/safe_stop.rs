@@ -20,8 +20,8 @@ use protocol::ErrorCode;
 use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 
 pub use self::guard::PermittedStops;
-use self::impact::{Absence, Survivors, has_online_replica};
-pub(crate) use self::impact::{default_min_isr, topic_min_isr};
+use self::impact::{Absence, Survivors};
+pub(crate) use self::impact::{default_min_isr, has_online_replica, topic_min_isr};
 pub use self::permissions::PERMISSIONS_RESOURCE;
 use self::permissions::{LIFETIME, Permissions, Process};
 use crate::{ApiError, Params, Proposal, Sessions};

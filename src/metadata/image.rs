@@ -1,11 +1,13 @@
 //! The cluster at one offset of the metadata log.
 
+mod damaged;
 mod demoted;
 
 use std::sync::Arc;
 
 use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
 
+pub use self::damaged::{DAMAGE_RESOURCE_PREFIX, ReplicaCondition, StoredDamage};
 use self::demoted::Demotions;
 use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
@@ -52,6 +54,8 @@ pub struct Image {
     pub(crate) synced_topics: usize,
     /// Derived from `configs`.
     pub(crate) demotions: Arc<Demotions>,
+    /// Derived from `configs`.
+    pub(crate) damage: Arc<SortedMap<NodeId, StoredDamage>>,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
     pub(crate) credentials: SharedMap<ScramUser, Arc<ScramCredential>>,

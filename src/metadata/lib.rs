@@ -37,7 +37,9 @@ pub use demotions::{
 pub use features::{
     FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_features,
 };
-pub use image::{Image, Provenance, TopicChange};
+pub use image::{
+    DAMAGE_RESOURCE_PREFIX, Image, Provenance, ReplicaCondition, StoredDamage, TopicChange,
+};
 pub use protocol::{MetadataRecord as Record, VersionedRecord};
 pub use replay::ReplayError;
 pub use security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};

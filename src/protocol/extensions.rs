@@ -25,6 +25,8 @@ pub const VERIFY_TAG: u32 = 10_008;
 pub const CLOCK_TAG: u32 = 10_009;
 /// In BrokerHeartbeat, a broker reports on its own health and on that of its peers.
 pub const HEALTH_TAG: u32 = 10_010;
+/// In any message, the fields of `private_schemas/envelope.txt`.
+pub const ENVELOPE_TAG: u32 = 10_011;
 /// On a partition of DescribeLogDirs, a leader reports its remote size and its copy lag.
 pub const COPY_STATUS_TAG: u32 = 10_405;
 /// On a directory of DescribeLogDirs, a broker reports that the directory is full.
@@ -59,6 +61,7 @@ mod tests {
         (VERIFY_TAG, 10_008),
         (CLOCK_TAG, 10_009),
         (HEALTH_TAG, 10_010),
+        (ENVELOPE_TAG, 10_011),
         (COPY_STATUS_TAG, 10_405),
         (FULL_DIRECTORY_TAG, 10_406),
         (TRAFFIC_TAG, 10_407),

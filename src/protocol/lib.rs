@@ -12,6 +12,8 @@
 mod api_key;
 pub mod clocks;
 mod coordinator;
+pub mod damage;
+mod envelope;
 mod error_code;
 pub mod extensions;
 mod families;

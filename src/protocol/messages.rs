@@ -19,3 +19,4 @@ use bytes::Bytes;
 use crate::ErrorCode;
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
+include!(concat!(env!("OUT_DIR"), "/private.rs"));

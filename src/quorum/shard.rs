@@ -106,6 +106,7 @@ impl Machine for Quorum {
             let published = (image, self.publisher.placement());
             self.broker.log_reporter().poll(now.mono, published, effects);
         }
+        let next_collection = self.broker.collect_damage(now.mono, effects);
         self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {
@@ -128,6 +129,7 @@ impl Machine for Quorum {
             self.active.as_ref().and_then(|it| it.next_timer(&self.driver)),
             self.disk_usage.next_timer(),
             next_check,
+            next_collection,
             self.broker.log_reporter().next_timer(),
             self.broker.next_timer(self.is_controller_available()),
             self.queue.end_of_turn(now.mono, self.awaits_commit()),
@@ -262,6 +264,9 @@ impl Quorum {
             Message::Reply { body: Reply::LogSizes(sizes), .. } => self.disk_usage.on_sizes(sizes),
             Message::Reply { body: Reply::LogReports(reports), .. } => {
                 self.broker.log_reporter().on_reply(shard, *reports);
+            }
+            Message::Reply { body: Reply::Damage(report), .. } => {
+                self.broker.on_damage(shard, report.map(|it| *it).unwrap_or_default());
             }
             Message::Reply { body: Reply::Health(it), .. } => self.health.on_reply(shard, *it),
             Message::Reply { body: Reply::MoveReplicas(_), .. } => {}

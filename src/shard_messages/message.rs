@@ -143,6 +143,8 @@ pub enum Request {
     LogSizes,
     /// Reports on the logs of partitions that have no leader in these leader epochs.
     LogReports(Box<LogQuery>),
+    /// From the quorum shard: the damaged and unverified logs.
+    Damage,
     /// From the quorum shard: the measurements for a health report.
     Health(Box<crate::HealthCheck>),
     /// The traffic of the shard during the last minutes.
@@ -228,6 +230,8 @@ pub enum Reply {
     LogSizes(Vec<LogSize>),
     /// The reports.
     LogReports(Box<LogReports>),
+    /// The shard's findings, if it has any.
+    Damage(Option<Box<protocol::damage::DamageReport>>),
     /// The measurements.
     Health(Box<crate::ShardHealth>),
     /// The samples, oldest first.

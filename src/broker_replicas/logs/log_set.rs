@@ -88,6 +88,8 @@ pub struct LogSet {
     tuning: Tuning,
     /// How often an intact log was found damaged.
     damages: u64,
+    /// The logs that may be damaged or unchecked, so that a report need not visit the others.
+    reportable: SortedSet<PartitionKey>,
     /// The missing offsets that no replica could supply.
     lost_offsets: u64,
     timers: Timers<Timer>,
@@ -119,6 +121,7 @@ impl LogSet {
         Self {
             tuning: setup.tuning,
             damages: 0,
+            reportable: SortedSet::new(),
             lost_offsets: 0,
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
@@ -586,6 +589,10 @@ impl LogSet {
     }
 }
 
+fn is_reportable(log: &ManagedLog) -> bool {
+    log.has_damaged_segments() || log.has_unverified_bytes() || log.has_unchecked_ends()
+}
+
 /// Damage.
 impl LogSet {
     /// Has the segment with `offset` checked, because a reader has failed there.
@@ -608,6 +615,21 @@ impl LogSet {
 
     pub(super) fn count_damage(&mut self, token: Token) {
         self.damages += u64::from(self[token].report_condition());
+        if is_reportable(&self[token]) {
+            self.reportable.insert(self[token].key());
+        }
+    }
+
+    /// The current logs that are damaged, or that have yet to be checked after the start.
+    pub(crate) fn reportable(&mut self) -> Vec<Token> {
+        let (mut keys, mut tokens) = (std::mem::take(&mut self.reportable), Vec::new());
+        keys.retain(|key| {
+            let token = self.find(*key).filter(|token| is_reportable(&self[*token]));
+            tokens.extend(token);
+            token.is_some()
+        });
+        self.reportable = keys;
+        tokens
     }
 
     pub(crate) fn count_lost(&mut self, offsets: u64) {

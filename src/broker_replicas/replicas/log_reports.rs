@@ -1,7 +1,9 @@
-//! Describes the logs of partitions without a leader for the controller (decision 0082).
+//! Describes logs for the controller: those of partitions without a leader (decision 0082), and
+//! those that are damaged or unverified (decision 0100).
 
 use base::{LeaderEpoch, Offset};
 use commitlog::LogState;
+use protocol::damage::DamageReport;
 use protocol::replica_logs::{EPOCHS_MAX, Integrity, LogReport, LogSummary};
 use shard_messages::{LogQuery, LogReports, PartitionKey};
 
@@ -40,6 +42,30 @@ pub(super) fn collect(
     Box::new(LogReports { reports, not_ready: wanted })
 }
 
+/// `None` if the shard has nothing to report.
+#[cold]
+pub(super) fn damage(logs: &mut LogSet, partitions: &Partitions) -> Option<Box<DamageReport>> {
+    let mut report = DamageReport::default();
+    report.is_starting = logs.is_any_loading();
+    for token in logs.reportable() {
+        let (log, key) = (&logs[token], logs[token].key());
+        if !partitions.get(token).is_some_and(|it| it.is_replicated()) {
+            continue;
+        }
+        // One log whose checks cannot run must not count against the whole broker.
+        if log.has_due_checks() && log.state() != LogState::Failed {
+            report.is_starting |= log.has_unchecked_ends();
+            report.is_verifying |= log.has_unverified_bytes();
+        }
+        if let Some(end) = log.repair_end() {
+            // The end of the active segment would change the report with every append.
+            let end = if end < log.written_end_offset() { end } else { Offset(i64::MAX) };
+            report.add((key.topic, key.partition), end);
+        }
+    }
+    (report != DamageReport::default()).then(|| Box::new(report))
+}
+
 fn summary(log: &ManagedLog, integrity: Integrity) -> LogSummary {
     let (start, end) = (log.log_start_offset(), log.written_end_offset());
     // An epoch without records is no evidence, because a restarted leader adds its old epoch to
@@ -48,5 +74,5 @@ fn summary(log: &ManagedLog, integrity: Integrity) -> LogSummary {
     let epochs = log.leader_epochs();
     let count = epochs.partition_point(|it| it.1 < end || is_emptied);
     let epochs = epochs[count.saturating_sub(EPOCHS_MAX)..count].to_vec();
-    LogSummary { integrity, is_damaged: log.has_damaged_segments(), start, end, epochs }
+    LogSummary { integrity, is_damaged: log.has_proven_damage(), start, end, epochs }
 }

@@ -133,6 +133,10 @@ impl ReplicaManager {
                 let reports = log_reports::collect(self.logs(), &self.partitions, *query);
                 cx.reply(from, Reply::LogReports(reports));
             }
+            Request::Damage => {
+                let report = log_reports::damage(self.storage.logs_mut(), &self.partitions);
+                cx.reply(from, Reply::Damage(report));
+            }
             Request::Journal(directory) => {
                 self.storage.on_journal_notice(cx, directory);
                 self.apply_log_updates(cx);

@@ -263,12 +263,16 @@ fn validate(
         }
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
+    if log.has_damaged_segments() && must_read_from_leader(cx, partition, mode, part) {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     let log_start_offset = log.log_start_offset();
     let diverging = diverging_epoch(log, part)?;
     let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
         (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
             let ClientLocation { rack, listener } = &**client;
-            replication_rules::preferred_read_replica(image, leader, rack, listener, offset)
+            let id = (part.key.topic, part.key.partition);
+            replication_rules::preferred_read_replica(image, leader, rack, listener, id, offset)
         }
         _ => None,
     };
@@ -280,6 +284,21 @@ fn validate(
     fetched.last_stable_offset = log.last_stable_offset();
     fetched.log_start_offset = log_start_offset;
     Ok(())
+}
+
+/// Whether this follower sends a consumer back to the leader. Both judge by the metadata, so that
+/// the leader does not send it here again.
+#[cold]
+fn must_read_from_leader(
+    cx: &Context<'_>,
+    partition: &Partition,
+    mode: &FetchMode,
+    part: &FetchPartition,
+) -> bool {
+    let id = (part.key.topic, part.key.partition);
+    !partition.is_leader()
+        && mode.source != FetchSource::Repair
+        && cx.image.is_some_and(|image| image.has_damage_from(cx.setup.node, id, part.offset))
 }
 
 /// Adds the local records to `fetched`, or leaves it unchanged and returns the error code.

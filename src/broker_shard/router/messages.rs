@@ -204,6 +204,10 @@ impl Router {
             Request::RecentTraffic => {
                 cx.reply(requester, Reply::RecentTraffic(self.reporter.traffic().samples()));
             }
+            Request::Damage if self.lifecycle.is_loading() => {
+                let report = Box::new(protocol::damage::DamageReport::starting());
+                cx.reply(requester, Reply::Damage(Some(report)));
+            }
             Request::Health(check) => self.check_health(cx, requester, &check),
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),

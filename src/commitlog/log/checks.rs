@@ -52,6 +52,26 @@ impl Log {
         !(self.integrity.unverified.is_empty() && self.integrity.traces.is_empty())
     }
 
+    /// Whether checks have yet to look for segments that were missing when the log opened.
+    pub fn has_unchecked_ends(&self) -> bool {
+        !self.integrity.unchecked_ends.is_empty()
+    }
+
+    /// The offset below which the log needs records of other replicas, unless none can supply any.
+    /// A recorded gap counts even before a check has confirmed it, so that no restart hides it.
+    pub fn repair_end(&self) -> Option<Offset> {
+        let integrity = &self.integrity;
+        let awaited = integrity.damaged.iter().filter(|(_, it)| match it.kind {
+            DamageKind::Corrupt => !it.has_failed,
+            DamageKind::Unlinked | DamageKind::Missing => true,
+            DamageKind::Gap => false,
+        });
+        let bases = integrity.traces.iter().map(|it| self.segments.index_containing(*it));
+        let bases = bases.map(|index| self.segments[index].base);
+        let traced = bases.filter(|base| integrity.unchecked_ends.contains(base));
+        awaited.map(|(base, _)| *base).chain(traced).max().map(|base| self.segment_end(base))
+    }
+
     /// Whether segment files are missing.
     pub fn lacks_segments(&self) -> bool {
         self.integrity.missing().next().is_some()

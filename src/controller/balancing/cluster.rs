@@ -114,6 +114,10 @@ pub(super) fn write(
             return Ok(());
         }
         Action::Elect(TopicPartition { topic, partition }) => {
+            let id = image.topic_id(topic).map(|id| (id, *partition));
+            if id.is_some_and(|id| elections::is_leader_in_better_condition(image, id)) {
+                return Ok(());
+            }
             return elections::elect(
                 params,
                 image,

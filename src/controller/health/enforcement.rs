@@ -8,6 +8,7 @@
 
 use base::{NodeId, SortedMap};
 use metadata::{Cause, Image, Partition, Rank};
+use protocol::replica_logs::PartitionId;
 
 use crate::elections::ELECTIONS_PER_BATCH_MAX;
 use crate::partition_change::{Election, PartitionChange};
@@ -53,7 +54,9 @@ pub(super) fn partition_changes(
         planner.loads.values_mut().for_each(|load| load.0 = 0);
         topic.partitions.values().for_each(|it| planner.loads.entry(it.leader).or_default().0 += 1);
         for (index, partition) in affected {
-            let Some((leader, isr)) = planner.plan(partition, min_isr) else { continue };
+            let Some((leader, isr)) = planner.plan((topic.id, *index), partition, min_isr) else {
+                continue;
+            };
             let mut change = PartitionChange::new(params, image, topic, *index, partition);
             (change.election, change.isr) = (Election::Successor(leader), isr);
             records.extend(change.versioned());
@@ -67,7 +70,12 @@ pub(super) fn partition_changes(
 
 impl Planner<'_> {
     /// The new leader and ISR, unless both stay.
-    fn plan(&mut self, it: &Partition, min_isr: usize) -> Option<(NodeId, Vec<NodeId>)> {
+    fn plan(
+        &mut self,
+        key: PartitionId,
+        it: &Partition,
+        min_isr: usize,
+    ) -> Option<(NodeId, Vec<NodeId>)> {
         let image = self.image;
         let rank = |id| image.rank(id, it);
         let is_reliable = |id: &NodeId| {
@@ -91,7 +99,7 @@ impl Planner<'_> {
         let successor =
             better(it.leader).filter(|id| can_follow || leaves(*id, it.leader)).min_by_key(|id| {
                 let load = self.loads.get(id).copied().unwrap_or_default();
-                (rank(*id), it.replicas.first() != Some(id), load)
+                (rank(*id), image.condition(*id, key), it.replicas.first() != Some(id), load)
             });
         let (leader, mut isr) = (successor.unwrap_or(it.leader), it.isr.clone());
         isr.retain(|id| *id == leader || !leaves(leader, *id));

@@ -1,6 +1,9 @@
 //! Which replica of an offline partition leads, and how long its election waits for the others.
 
+use std::cmp::Reverse;
+
 use base::{Duration, LeaderEpoch, NodeId, Offset};
+use metadata::ReplicaCondition;
 use protocol::replica_logs::{Integrity, LogSummary, ReplicaState};
 
 /// How long an election without proof waits for a running broker to recover its log.
@@ -31,6 +34,7 @@ pub(super) struct Replica {
     pub(super) standing: Standing,
     pub(super) is_last_leader: bool,
     pub(super) state: ReplicaState,
+    pub(super) condition: ReplicaCondition,
 }
 
 /// An election that needs no operator.
@@ -68,7 +72,7 @@ struct Position {
 struct Merit {
     may_have_records: bool,
     position: Option<Position>,
-    is_undamaged: bool,
+    condition: Reverse<ReplicaCondition>,
     is_last_leader: bool,
     standing: Standing,
 }
@@ -110,10 +114,6 @@ impl Replica {
             || self.state.log().is_some_and(|log| log.integrity == Integrity::Intact)
     }
 
-    fn is_undamaged(&self) -> bool {
-        self.state.log().is_none_or(|log| !log.is_damaged)
-    }
-
     /// Only the metadata can prove this. A report can refute it, but never replaces it.
     fn is_complete(&self) -> bool {
         match self.standing {
@@ -133,7 +133,7 @@ impl Replica {
         Merit {
             may_have_records: self.may_have_records(),
             position: self.position(),
-            is_undamaged: self.is_undamaged(),
+            condition: Reverse(self.condition),
             is_last_leader: self.is_last_leader,
             standing: self.standing,
         }
@@ -168,13 +168,13 @@ pub(super) fn choose(all: &[Replica], may_be_unclean: bool, timeout: Duration) -
     Some(Choice { leader: best.id, is_complete: rule == Rule::Complete, delay })
 }
 
-/// The available replica whose election loses the least. Of equal ones it is an undamaged one, then
-/// the last leader, and then the first.
+/// The available replica whose election loses the least. Of equal logs it is the one in the best
+/// condition, then the last leader's, and then the first.
 pub(super) fn best(all: &[Replica]) -> Option<&Replica> {
     // Of equal elements, `max_by_key` returns the last.
     let ready = || all.iter().rev().filter(|it| it.is_ready());
     let eligible = ready().filter(|it| it.standing == Standing::Eligible);
-    if let Some(eligible) = eligible.max_by_key(|it| it.is_undamaged()) {
+    if let Some(eligible) = eligible.max_by_key(|it| Reverse(it.condition)) {
         return Some(eligible);
     }
     // A later epoch alone is no evidence: its leader can have written records that were never
@@ -252,7 +252,12 @@ mod tests {
                 epochs: words.iter().filter_map(|it| it.split_once('@')).map(epoch).collect(),
             }),
         };
-        Replica { id: NodeId(id), standing, is_last_leader: words[0] == "leader", state }
+        let condition = match words[1] {
+            "damaged" => ReplicaCondition::Damaged,
+            "verifying" => ReplicaCondition::Unverified,
+            _ => ReplicaCondition::Intact,
+        };
+        Replica { id: NodeId(id), standing, is_last_leader: words[0] == "leader", state, condition }
     }
 
     /// Each line has the replicas, and then the leader, its completeness and the delay.
@@ -276,6 +281,8 @@ mod tests {
             unknown crashed 0@0 90, leader crashed 0@0 80 => 1 unclean 0
             unknown crashed 0@0 90, leader crashed 0@0 90 => 2 unclean 0
             unknown crashed 0@0 90, leader damaged 0@0 90 => 1 unclean 0
+            unknown crashed 0@0 90, leader verifying 0@0 90 => 1 unclean 0
+            unknown crashed 0@0 80, leader damaged 0@0 90 => 2 unclean 0
             unknown crashed 0@0 90, unknown crashed 0@0 1@50 60 => 2 unclean 0
             unknown crashed 0@0 1@50 60, leader crashed 0@0 40 => 1 unclean 0
             unknown crashed 0@0 1@50 60, leader crashed 0@0 55 => 2 unclean 0

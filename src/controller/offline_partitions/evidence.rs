@@ -1,8 +1,8 @@
 //! What the active controller has learned about one partition's replicas beyond the metadata.
 
 use base::{NodeId, SortedMap, SortedSet, Uuid};
-use metadata::{Image, Partition};
-use protocol::replica_logs::{Integrity, LogSummary, ReplicaState};
+use metadata::{Image, Partition, ReplicaCondition};
+use protocol::replica_logs::{Integrity, LogSummary, PartitionId, ReplicaState};
 
 use super::choice::{Replica, Standing};
 
@@ -84,15 +84,20 @@ impl Evidence {
     /// `silent` has the brokers that do not report.
     pub(super) fn replicas(
         &self,
+        key: PartitionId,
         view: PartitionView<'_>,
         silent: &SortedSet<Registration>,
     ) -> Vec<Replica> {
         let partition = view.partition;
-        let replica = |(&id, &directory)| Replica {
-            id,
-            standing: self.standing(view, id),
-            is_last_leader: partition.last_known_elr == [id] || partition.isr == [id],
-            state: self.state(view.image, id, directory, silent),
+        let replica = |(&id, &directory)| {
+            let state = self.state(view.image, id, directory, silent);
+            // The report on the log can be newer than the stored one, and release 0.4.0 has no other.
+            let condition = match state.log().is_some_and(|log| log.is_damaged) {
+                true => ReplicaCondition::Damaged,
+                false => view.image.condition(id, key),
+            };
+            let is_last_leader = partition.last_known_elr == [id] || partition.isr == [id];
+            Replica { id, standing: self.standing(view, id), is_last_leader, state, condition }
         };
         partition.replicas.iter().zip(&partition.directories).map(replica).collect()
     }

@@ -20,6 +20,7 @@ pub(super) enum Absence {
     Settling,
     Demoted,
     OutOfSync,
+    Damaged,
 }
 
 /// Which nodes can be relied on.
@@ -43,6 +44,7 @@ struct Impact<'a> {
     survivors: &'a Survivors,
     offline: Tally,
     below_min_isr: Tally,
+    only_damaged: Tally,
     never_safe: Tally,
     /// The nodes that the stop waits for.
     awaited: SortedMap<NodeId, Absence>,
@@ -58,16 +60,16 @@ pub(super) fn of_stop(
     request: &StopRequest,
 ) -> StopResponse {
     let node = NodeId(request.node);
-    let (offline, below_min_isr, never_safe, awaited, obstacles, warnings) = Default::default();
     let mut impact = Impact {
         node,
         survivors,
-        offline,
-        below_min_isr,
-        never_safe,
-        awaited,
-        obstacles,
-        warnings,
+        offline: Tally::default(),
+        below_min_isr: Tally::default(),
+        only_damaged: Tally::default(),
+        never_safe: Tally::default(),
+        awaited: SortedMap::new(),
+        obstacles: Vec::new(),
+        warnings: Vec::new(),
     };
     impact.add_quorum(image);
     let Some(broker) = image.broker(node) else { return impact.into_response() };
@@ -87,6 +89,7 @@ pub(super) fn of_stop(
         for (index, partition) in topic.partitions.iter().filter(|(_, it)| is_affected(it)) {
             let min_isr = *min_isr.get_or_insert_with(|| topic_min_isr(image, topic, default));
             impact.add_partition((topic, *index), partition, min_isr);
+            impact.add_damage(image, (topic, *index), partition);
         }
     }
     impact.into_response()
@@ -108,7 +111,7 @@ pub(super) fn of_removal(image: &Image, first: NodeId) -> StopResponse {
     StopResponse::new(lines.collect(), Vec::new())
 }
 
-pub(super) fn has_online_replica(broker: &Broker, partition: &Partition) -> bool {
+pub(crate) fn has_online_replica(broker: &Broker, partition: &Partition) -> bool {
     partition.directory_of(broker.id).is_some_and(|it| broker.has_online_directory(it))
 }
 
@@ -179,6 +182,26 @@ impl Impact<'_> {
         }
     }
 
+    /// The last intact replica stays until another one is repaired. A damaged one may stop, or two
+    /// that cannot repair each other would wait for ever.
+    fn add_damage(&mut self, image: &Image, name: (&Topic, PartitionIndex), partition: &Partition) {
+        let ((topic, index), node) = (name, self.node);
+        let is_damaged = |id: NodeId| image.is_damaged(id, (topic.id, index));
+        let others = || partition.isr.iter().copied().filter(|id| *id != node);
+        if !others().any(is_damaged) || is_damaged(node) || !partition.isr.contains(&node) {
+            return;
+        }
+        let absence = |id: NodeId| match self.survivors.brokers.get(&id) {
+            _ if is_damaged(id) => Some((id, Absence::Damaged)),
+            Some(presence) => Some((id, presence.err()?)),
+            None => Some((id, Absence::Down)),
+        };
+        if let Some(absences) = others().map(absence).collect::<Option<Vec<_>>>() {
+            self.only_damaged.add(name);
+            self.awaited.extend(absences);
+        }
+    }
+
     /// The number of in-sync replicas that would remain, if waiting could make it sufficient.
     fn shortage(
         &mut self,
@@ -205,6 +228,7 @@ impl Impact<'_> {
         let line = |tally: &Tally, text| Some(format!("{} {text}", tally.describe()?));
         self.obstacles.extend(line(&self.offline, "would lose the last in-sync replica"));
         self.obstacles.extend(line(&self.below_min_isr, "would be below min.insync.replicas"));
+        self.obstacles.extend(line(&self.only_damaged, "would lose the last intact replica"));
         let outage = "will be unavailable for writes, for lack of replicas";
         self.warnings.extend(line(&self.never_safe, outage));
         for (node, absence) in self.awaited.iter().take(NODES_NAMED_MAX) {
@@ -214,6 +238,7 @@ impl Impact<'_> {
                 Absence::Settling => "has not been running for the settle time",
                 Absence::Demoted => "is demoted as unhealthy",
                 Absence::OutOfSync => "is out of sync",
+                Absence::Damaged => "has damaged replicas that are not repaired yet",
             };
             self.obstacles.push(format!("node {node} {state}"));
         }

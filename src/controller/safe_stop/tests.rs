@@ -367,3 +367,24 @@ fn the_voters_change_only_if_a_majority_outlasts_the_permitted_stops() {
         assert_eq!(result.is_ok(), is_allowed, "{before:?} {after:?}");
     }
 }
+
+#[test]
+fn the_last_intact_replica_may_not_stop() {
+    let obstacle = "Unsafe; 1 partition (t-0) would lose the last intact replica; node 2 has damaged \
+                    replicas that are not repaired yet; node 3 has damaged replicas that are not \
+                    repaired yet";
+    for (damaged, finding, expected) in [
+        (&[2][..], format!("{TOPIC}:0:5"), "Safe"),
+        (&[2, 3], format!("{TOPIC}:0:5"), obstacle),
+        (&[2, 3], format!("{TOPIC}:1:5"), "Safe"),
+        (&[2, 3], "verifying".to_owned(), "Safe"),
+        (&[1, 2, 3], format!("{TOPIC}:0:5"), "Safe"),
+    ] {
+        let mut cluster = Cluster::new(partition(ALL, ALL), &[7]);
+        for id in damaged {
+            let (resource, list) = (format!("__corelane_damage_{id}"), format!("10{id},{finding}"));
+            cluster.image = after(&cluster.image, &crate::stored_lists::records(&resource, &list));
+        }
+        assert_eq!(cluster.ask(1), expected, "{damaged:?} {finding}");
+    }
+}

@@ -11,7 +11,7 @@ use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank};
 use crate::{Configs, Partition, Resource, ResourceType};
 
 const MAINTENANCE_PREFIX: &str = "__corelane_maintenance_";
-const VALUE_KEY: &str = "metrics";
+pub(super) const VALUE_KEY: &str = "metrics";
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Demotions {

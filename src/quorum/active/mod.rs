@@ -9,7 +9,8 @@ use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use controller::balancing::Balancer;
 use controller::safe_stop::{ClusterView, SafeStops};
 use controller::{
-    Activation, ApiError, BrokerHealth, MutationQuotas, OfflinePartitions, Params, Proposal,
+    Activation, ApiError, BrokerHealth, HeldReassignments, MutationQuotas, OfflinePartitions,
+    Params, Proposal,
 };
 use io_api::{Tunable, Tuning};
 use metadata::{Draft, VersionedRecord};
@@ -86,6 +87,7 @@ pub(crate) struct ActiveController {
     mutation_quotas: MutationQuotas,
     balancer: Balancer,
     offline: OfflinePartitions,
+    held_reassignments: HeldReassignments,
     stops: SafeStops,
     health: BrokerHealth,
 }
@@ -132,6 +134,7 @@ impl ActiveController {
             mutation_quotas: MutationQuotas::new(&config.simple),
             balancer: Balancer::new(now.mono, params, driver.timeline().applied(), activation_end),
             offline: OfflinePartitions::new(params, activation_end),
+            held_reassignments: HeldReassignments::default(),
             stops: SafeStops::default(),
             health,
         }
@@ -348,6 +351,7 @@ impl ActiveController {
                 proposal.records.extend(self.stops.expire(now.mono, image));
                 proposal
             }
+            Task::CompleteReassignments => self.held_reassignments.complete(params, image),
             Task::BalanceLeaders => controller::balance_leaders(params, image),
             Task::ElectUncleanLeaders => {
                 self.offline.reconsider();

@@ -12,6 +12,8 @@ pub(super) enum Task {
     WriteNoOp,
     /// Fences one broker whose session has expired, and removes expired permissions to stop.
     FenceStaleBroker,
+    /// Completes the reassignments that have waited for a repair.
+    CompleteReassignments,
     /// Elects preferred leaders.
     BalanceLeaders,
     /// Elects leaders for offline partitions that allow unclean election.
@@ -32,6 +34,7 @@ impl Schedule {
         let mut intervals = vec![
             (Task::WriteNoOp, millis(config.metadata_max_idle_interval_ms)),
             (Task::FenceStaleBroker, fencing_interval),
+            (Task::CompleteReassignments, fencing_interval),
             (Task::ElectUncleanLeaders, millis(config.unclean_leader_election_interval_ms)),
             (Task::RemoveExpiredTokens, millis(config.delegation_token_expiry_check_interval_ms)),
         ];
@@ -73,7 +76,10 @@ mod tests {
     fn unfinished_tasks_continue_early_and_disabled_ones_never_run() {
         let config = config_with(&[("metadata.max.idle.interval.ms", "0")]);
         let mut schedule = Schedule::new(at_ms(0), &config.simple, Duration::from_secs(1));
-        for (due_ms, has_more) in [(1_000, true), (1_010, false), (2_010, false)] {
+        let first = [(); 2].map(|()| schedule.pop_due(at_ms(1_000)));
+        assert_eq!(first, [Some(Task::FenceStaleBroker), Some(Task::CompleteReassignments)]);
+        schedule.reschedule(at_ms(1_000), Task::FenceStaleBroker, true);
+        for (due_ms, has_more) in [(1_010, false), (2_010, false)] {
             assert_eq!(schedule.pop_due(at_ms(due_ms - 1)), None);
             assert_eq!(schedule.pop_due(at_ms(due_ms)), Some(Task::FenceStaleBroker));
             schedule.reschedule(at_ms(due_ms), Task::FenceStaleBroker, has_more);

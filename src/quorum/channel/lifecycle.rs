@@ -20,16 +20,19 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Uuid, millis};
+use base::{Duration, Instant, ShardId, Uuid, millis};
 use config::BrokerConfig;
 use controller::balancing::messages::{Instructions, Page};
+use io_api::Effects;
 use metadata::Image;
 use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
+use protocol::damage::DamageReport;
 use protocol::health::{DemotionMode, HealthReport, REPORT_INTERVAL};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
-use shard_messages::{Endpoint, QuorumReply};
+use shard_messages::{Endpoint, Message, QuorumReply};
 
+use super::damage_reports::DamageReporter;
 use super::log_reports::LogReporter;
 use crate::params::QuorumParams;
 use crate::request::{ControllerRequest, Purpose, Requester};
@@ -106,6 +109,7 @@ pub(crate) struct BrokerLifecycle {
     page: Option<Page>,
     instructions: Option<Instructions>,
     log_reporter: LogReporter,
+    damage_reporter: DamageReporter,
     /// The latest report, which every heartbeat carries.
     health: HealthReport,
     /// The mode in the last accepted heartbeat's response, and the time of that.
@@ -159,6 +163,7 @@ impl BrokerLifecycle {
             page: None,
             instructions: None,
             log_reporter: LogReporter::new(params),
+            damage_reporter: DamageReporter::new(params.data_shards),
             health: crate::health::empty_report(params),
             demotion_mode: Default::default(),
             is_in_flight: false,
@@ -177,6 +182,24 @@ impl BrokerLifecycle {
 
     pub(crate) fn log_reporter(&mut self) -> &mut LogReporter {
         &mut self.log_reporter
+    }
+
+    /// Asks the data shards for their findings. Returns the time of the next call, if it has one.
+    pub(crate) fn collect_damage(
+        &mut self,
+        now: Instant,
+        effects: &mut Effects<Message>,
+    ) -> Option<Instant> {
+        if !matches!(self.state, State::Registering | State::Running) {
+            return None;
+        }
+        self.damage_reporter.poll(now, effects);
+        self.damage_reporter.next_timer()
+    }
+
+    /// Takes a data shard's findings, and reports a change in an immediate heartbeat.
+    pub(crate) fn on_damage(&mut self, shard: ShardId, reply: DamageReport) {
+        self.has_unreported_change |= self.damage_reporter.on_reply(shard, reply);
     }
 
     /// The epoch of the last registration.
@@ -402,6 +425,9 @@ impl BrokerLifecycle {
             page.write(&mut heartbeat.unknown_tags);
         }
         self.log_reporter.write(&mut heartbeat.unknown_tags);
+        if let Some(image) = image {
+            self.damage_reporter.write(self.config.node_id, image, &mut heartbeat.unknown_tags);
+        }
         self.health.is_stopping = self.node_stop != NodeStop::NotRequested;
         self.health.interval =
             if self.sends_each_report() { REPORT_INTERVAL } else { self.heartbeat_interval() };

@@ -1,5 +1,6 @@
 //! This node as a client of the active controller, whether that is local or remote.
 
+mod damage_reports;
 pub(crate) mod disk_usage;
 pub(crate) mod forwarding;
 pub(crate) mod lifecycle;

@@ -89,6 +89,7 @@ pub(super) fn between<'a>(
             ResourceType::ClientMetrics => {
                 ![PLAN_RESOURCE, PERMISSIONS_RESOURCE, metadata::DEMOTIONS_RESOURCE]
                     .contains(&&*resource.name)
+                    && !resource.name.starts_with(metadata::DAMAGE_RESOURCE_PREFIX)
             }
             _ => true,
         };

@@ -1,0 +1,126 @@
+//! Collects the data shards' damaged and unverified logs for the heartbeats (decision 0100).
+
+use base::{Duration, Instant, NodeId, ShardId, Token};
+use io_api::Effects;
+use metadata::{Image, Partition};
+use protocol::UnknownTags;
+use protocol::damage::DamageReport;
+use shard_messages::{Message, Request};
+
+/// The shortest time between two requests to a shard.
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// That time while logs are opening, because each joins its ISR at once.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
+/// A log that is moving between shards can be absent from one round, and its old shard can be the
+/// first to reply in the next. Its damage must stay known, or a reassignment could complete.
+const REPLIES_KEPT: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct DamageReporter {
+    shards: Vec<ShardFindings>,
+    next_round_at: Instant,
+    /// The findings of all shards.
+    report: DamageReport,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ShardFindings {
+    is_awaited: bool,
+    /// Whether it has checked the logs that it started with. Later ones load too, but are new.
+    has_started: bool,
+    /// Its latest replies, newest first.
+    replies: [DamageReport; REPLIES_KEPT],
+}
+
+impl DamageReporter {
+    pub(super) fn new(data_shards: u16) -> Self {
+        Self {
+            shards: vec![ShardFindings::default(); data_shards.into()],
+            next_round_at: Instant::ZERO,
+            report: DamageReport::starting(),
+        }
+    }
+
+    /// After the start it needs no timer, because heartbeats wake the shard.
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.report.is_starting.then_some(self.next_round_at)
+    }
+
+    /// Asks the shards that have replied.
+    pub(super) fn poll(&mut self, now: Instant, effects: &mut Effects<Message>) {
+        if now < self.next_round_at {
+            return;
+        }
+        self.next_round_at =
+            now + if self.report.is_starting { STARTUP_INTERVAL } else { COLLECTION_INTERVAL };
+        for (shard, findings) in (0..).map(ShardId).zip(&mut self.shards) {
+            if !std::mem::replace(&mut findings.is_awaited, true) {
+                let request = Message::Request { id: Token::from_bits(0), body: Request::Damage };
+                effects.request(shard, request);
+            }
+        }
+    }
+
+    /// Returns whether the broker's report has changed.
+    pub(super) fn on_reply(&mut self, shard: ShardId, mut reply: DamageReport) -> bool {
+        let findings = &mut self.shards[usize::from(shard.0)];
+        findings.is_awaited = false;
+        let was_starting = !findings.has_started;
+        findings.has_started |= !std::mem::take(&mut reply.is_starting);
+        if !was_starting && findings.replies.iter().all(|it| *it == reply) {
+            return false;
+        }
+        findings.replies.rotate_right(1);
+        findings.replies[0] = reply;
+        let mut report = DamageReport::default();
+        report.is_starting = self.shards.iter().any(|it| !it.has_started);
+        self.shards.iter().flat_map(|it| &it.replies).for_each(|it| report.merge(it));
+        std::mem::replace(&mut self.report, report) != self.report
+    }
+
+    /// Every heartbeat has the report until the metadata shows it, so neither a lost request nor a
+    /// new controller needs special handling.
+    pub(super) fn write(&self, node: NodeId, image: &Image, request: &mut UnknownTags) {
+        let mut report = self.report.clone();
+        // Only a reassignment reads this flag, so an ordinary start writes no metadata.
+        report.is_starting = report.is_starting && is_losing_peers(image, node);
+        if report != *image.damage_report(node).unwrap_or(&DamageReport::default()) {
+            report.write(request);
+        }
+    }
+}
+
+/// Whether a reassignment is removing replicas from a partition that `node` has.
+fn is_losing_peers(image: &Image, node: NodeId) -> bool {
+    let is_shrinking = |it: &Partition| !it.removing_replicas.is_empty() && it.has_replica(node);
+    image.topics().values().any(|topic| topic.partitions.values().any(|it| is_shrinking(it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{Offset, PartitionIndex, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn a_log_that_moves_between_shards_stays_in_the_report() {
+        let (intact, mut damaged) = (DamageReport::default(), DamageReport::default());
+        damaged.add((Uuid([9; 16]), PartitionIndex(0)), Offset(5));
+        let mut reporter = DamageReporter::new(2);
+        // The replies of the two shards in each round, and the report after it.
+        for (replies, expected) in [
+            ([&damaged, &intact], &damaged),
+            ([&intact, &intact], &damaged),
+            ([&intact, &damaged], &damaged),
+            ([&intact, &intact], &damaged),
+            ([&intact, &intact], &damaged),
+            ([&intact, &intact], &intact),
+        ] {
+            for (shard, reply) in (0..).map(ShardId).zip(replies) {
+                reporter.on_reply(shard, reply.clone());
+                assert!(*expected == intact || reporter.report.has_damage(), "it was withdrawn");
+            }
+            assert_eq!(reporter.report, *expected);
+        }
+    }
+}
