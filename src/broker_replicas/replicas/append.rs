@@ -367,9 +367,7 @@ fn try_append(
         },
     };
     let batch = match validation.advance(log.config(), now, budget, decoders) {
-        Ok(Some(max_timestamp)) => {
-            (validation.batch(), validation::at_append(max_timestamp, log, now))
-        }
+        Ok(Some(max_timestamp)) => (validation.batch(), max_timestamp),
         Ok(None) => return Err(Box::new(validation)),
         Err(error) => return invalid(error),
     };

@@ -3,7 +3,6 @@
 
 use base::{Loan, Now, SharedMemory, TopicPartition};
 use bytes::Bytes;
-use commitlog::Log;
 use protocol::ErrorCode;
 use records::{
     Batch, BatchError, BatchHeader, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp,
@@ -143,7 +142,7 @@ impl Validation {
         decoders: &mut Decoders,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
         if let Stage::Accepted(max_timestamp) = self.stage {
-            return Ok(Some(max_timestamp));
+            return Ok(Some(at_append(max_timestamp, now)));
         }
         if !matches!(self.stage, Stage::Rebuild(..)) {
             if *budget == 0 {
@@ -241,10 +240,9 @@ fn max_timestamp(config: &PartitionConfig, now: Now, checked: &CheckedRecords) -
 }
 
 /// Batches are validated in any order, but their append times must follow their offsets.
-#[inline]
-pub(super) fn at_append(max_timestamp: MaxTimestamp, log: &Log, now: Now) -> MaxTimestamp {
+fn at_append(max_timestamp: MaxTimestamp, now: Now) -> MaxTimestamp {
     match max_timestamp {
-        MaxTimestamp::LogAppendTime(_) => MaxTimestamp::LogAppendTime(log.append_time_ms(now)),
+        MaxTimestamp::LogAppendTime(_) => MaxTimestamp::LogAppendTime(now.wall_ms),
         other => other,
     }
 }

@@ -105,12 +105,6 @@ impl Log {
         self.expiry = guard;
     }
 
-    /// The `LogAppendTime` of a batch that is appended now.
-    #[inline]
-    pub fn append_time_ms(&self, now: Now) -> i64 {
-        self.expiry.date_ms(now)
-    }
-
     /// Raises the log start offset to `new_start`, and deletes the segments below it. The caller
     /// has limited it to the high watermark.
     ///

@@ -47,16 +47,16 @@ impl Clocks {
         })
     }
 
-    /// A leader's `LogAppendTime` is never before its own clock.
+    /// A leader's `LogAppendTime` is a reading of its own clock.
     pub(super) fn check_append_time(
         &self,
         node: usize,
         request: RangeInclusive<Instant>,
         timestamp: i64,
     ) -> Result<(), Violation> {
-        let age_ms = self.readings_ms(node, request).min().map_or(0, |it| it - timestamp);
-        ensure(age_ms <= 0, || {
-            format!("backdated record: its date is {age_ms} ms before the clock of n{node}")
+        let offsets = Vec::from_iter(self.readings_ms(node, request).map(|it| timestamp - it));
+        ensure(offsets.iter().any(|it| *it >= 0) && offsets.iter().any(|it| *it <= 0), || {
+            format!("misdated record: it was {offsets:?} ms ahead of the clock of n{node}")
         })
     }
 

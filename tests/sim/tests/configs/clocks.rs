@@ -181,18 +181,15 @@ fn jumps_between_two_comparisons_delete_nothing() {
 #[test]
 fn what_an_outvoted_node_writes_while_it_is_behind_gets_its_whole_lifetime_and_no_more() {
     let mut site = Site::start(3);
-    site.cluster.create_topic("dated", &[0], &[APPEND_TIME]);
     site.set_clock(-EIGHT_DAYS_MS);
-    site.write("dated", "fresh", None);
     site.fill();
     // Without a restart, expiry would follow the correction only after ten minutes.
     site.restart(1, 0);
     // The kernel has backdated the file of the local segment, whose records are in the store.
     let expected = EVERYTHING.into_iter().filter(|it| *it != "local segment");
     assert_eq!(site.remaining(), Vec::from_iter(expected));
-    assert_eq!(site.cluster.list_offset("dated", -2), 0);
     site.cluster.run_ms(LIFETIME_MS);
-    assert_eq!((site.remaining(), site.cluster.list_offset("dated", -2)), (NOTHING.into(), 1));
+    assert_eq!(site.remaining(), NOTHING);
 }
 
 /// Writes a record with the time of node 0. Returns how far ahead of that the broker has dated it.
@@ -206,15 +203,15 @@ fn write_at_own_time(cluster: &mut Cluster, topic: &str) -> i64 {
 }
 
 #[test]
-fn wrong_controllers_refuse_and_backdate_no_record() {
+fn wrong_controllers_refuse_and_misdate_no_record() {
     let configs = [
         ("log.message.timestamp.before.max.ms", "3600000"),
         ("log.retention.ms", "3600000"),
         ("log.retention.check.interval.ms", "500"),
         ("log.initial.task.delay.ms", "0"),
     ];
-    // Only a majority that is ahead changes a date, and three nodes of six are none.
-    for (brokers, skew_hours, date_hours) in [(1, -2, 0), (3, -2, 0), (3, 2, 0), (1, 2, 2)] {
+    // Three controllers outvote one broker, and are tied with three.
+    for (brokers, skew_hours) in [(1, -2), (3, -2), (3, 2), (1, 2)] {
         let (nodes, controllers) = (0..brokers + 3, brokers..brokers + 3);
         let specs =
             Vec::from_iter(nodes.clone().map(|it| NodeSpec::new(it < brokers, it >= brokers)));
@@ -231,7 +228,7 @@ fn wrong_controllers_refuse_and_backdate_no_record() {
         cluster.create_topic("dated", &[0], &[APPEND_TIME]);
         cluster.run_ms(3_000);
         write_at_own_time(&mut cluster, "plain");
-        let error_ms = write_at_own_time(&mut cluster, "dated") - date_hours * HOUR_MS;
+        let error_ms = write_at_own_time(&mut cluster, "dated");
         assert!(error_ms.abs() < 1_000, "{brokers} brokers, {skew_hours} h: {error_ms} ms");
         controllers.for_each(|node| cluster.world().set_wall_clock(node, 0));
         cluster.stop(0);
