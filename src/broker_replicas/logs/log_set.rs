@@ -331,7 +331,7 @@ impl LogSet {
         if let Some(at) = sync_at {
             self.timers.set(at, Timer::Flush(token));
         }
-        self.request_care_if_needed(token);
+        self.on_integrity_changed_if_needed(token);
         self.schedule_flush(token);
         token
     }
@@ -598,18 +598,18 @@ impl LogSet {
     /// Has the segment with `offset` checked, because a reader has failed there.
     pub(crate) fn suspect(&mut self, token: Token, offset: Offset) {
         self[token].suspect(offset);
-        self.request_care(token);
+        self.on_integrity_changed(token);
     }
 
     /// The log's damage or its due checks have changed.
-    pub(crate) fn request_care(&mut self, token: Token) {
+    pub(crate) fn on_integrity_changed(&mut self, token: Token) {
         self.events.push_back((token, LogEvent::NeedsCare));
         self.schedule_flush(token);
     }
 
-    pub(crate) fn request_care_if_needed(&mut self, token: Token) {
+    pub(crate) fn on_integrity_changed_if_needed(&mut self, token: Token) {
         if self[token].needs_care() || self[token].doubtful_gap(0).is_some() {
-            self.request_care(token);
+            self.on_integrity_changed(token);
         }
     }
 

@@ -114,7 +114,7 @@ impl Checker {
             let is_cleared = self.cleared.get(&(key, base)).is_some_and(|until| now < *until);
             if reason == CheckReason::Suspicion && is_cleared {
                 logs[token].dismiss_suspicion(base);
-                logs.request_care(token);
+                logs.on_integrity_changed(token);
                 continue;
             }
             match logs[token].start_check(reason, base) {
@@ -170,7 +170,7 @@ impl Reader {
         let Some(token) = logs.find(key) else { return };
         let Some(FileSlice { file, position, length }) = check.next_read() else {
             logs[token].finish_check(&check);
-            return logs.request_care(token);
+            return logs.on_integrity_changed(token);
         };
         let (now, check_reason) = (cx.now.mono, check.reason());
         let is_scrub = check_reason == CheckReason::Scrub;

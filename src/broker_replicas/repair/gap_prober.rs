@@ -7,7 +7,7 @@
 use base::{Instant, SortedMap};
 use shard_messages::PartitionKey;
 
-use super::inquiry::{Inquiry, Outcome};
+use super::repair_fetch::{Outcome, RepairFetch};
 use super::{Retry, find};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
@@ -16,7 +16,7 @@ use crate::logs::LogManager;
 #[derive(Debug, Default)]
 pub(super) struct GapProber {
     logs: SortedMap<PartitionKey, Retry>,
-    inquiry: Option<(PartitionKey, Inquiry)>,
+    fetch: Option<(PartitionKey, RepairFetch)>,
     wake_at: Option<Instant>,
 }
 
@@ -29,13 +29,13 @@ impl GapProber {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.wake_at.filter(|_| self.inquiry.is_none())
+        self.wake_at.filter(|_| self.fetch.is_none())
     }
 
     /// Returns a response that it has not asked for.
     pub(super) fn on_response(&mut self, completion: Completion) -> Option<Completion> {
-        match &mut self.inquiry {
-            Some((_, inquiry)) => inquiry.on_response(completion),
+        match &mut self.fetch {
+            Some((_, fetch)) => fetch.on_response(completion),
             None => Some(completion),
         }
     }
@@ -47,34 +47,34 @@ impl GapProber {
         storage: &mut LogManager,
     ) {
         if self.next_timer().is_some_and(|at| at <= cx.now.mono) {
-            self.inquiry = self.next_inquiry(cx, storage);
+            self.fetch = self.next_fetch(cx, storage);
         }
-        while let Some((key, mut inquiry)) = self.inquiry.take() {
+        while let Some((key, mut fetch)) = self.fetch.take() {
             let Some((token, state)) = find(cx, storage, key) else { return };
             let Some(log) = Some(&storage.logs()[token]).filter(|it| it.is_open()) else { return };
-            let gap = inquiry.wanted.clone();
-            match inquiry.advance(cx, client, log, state) {
-                None => return self.inquiry = Some((key, inquiry)),
+            let gap = fetch.wanted.clone();
+            match fetch.advance(cx, client, log, state) {
+                None => return self.fetch = Some((key, fetch)),
                 Some(Outcome::Found { batches, .. }) if !batches.is_empty() => {
                     storage.logs_mut()[token].confirm_gap(gap.start);
-                    storage.logs_mut().request_care(token);
+                    storage.logs_mut().on_integrity_changed(token);
                     // The log's other gaps follow at once.
                     self.logs.insert(key, Retry::first(cx.now.mono));
                 }
                 Some(Outcome::Absent(absence)) if absence.until < gap.end => {
                     let rest = absence.until..gap.end;
-                    self.inquiry = Some((key, Inquiry::new(cx, rest, state, state.leader)));
+                    self.fetch = Some((key, RepairFetch::new(cx, rest, state, state.leader)));
                 }
                 Some(_) => {}
             }
         }
     }
 
-    fn next_inquiry(
+    fn next_fetch(
         &mut self,
         cx: &Context<'_>,
         storage: &LogManager,
-    ) -> Option<(PartitionKey, Inquiry)> {
+    ) -> Option<(PartitionKey, RepairFetch)> {
         let next = Retry::earliest(&self.logs);
         self.wake_at = next.map(|(_, retry)| retry.due_at);
         let (key, retry) = next.filter(|(_, retry)| retry.due_at <= cx.now.mono)?;
@@ -82,6 +82,6 @@ impl GapProber {
         let (token, state) = find(cx, storage, key)?;
         let gap = storage.logs()[token].doubtful_gap(retry.failures as usize)?;
         self.logs.insert(key, retry.after_failure(cx.now.mono));
-        Some((key, Inquiry::new(cx, gap, state, state.leader)))
+        Some((key, RepairFetch::new(cx, gap, state, state.leader)))
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! Every trigger makes a check due in the log, and only `checker` turns that into damage. A gap
 //! that needs another replica's evidence goes to `gap_prober`. `repairer` replaces the damaged
-//! segments with what `inquiry` fetches and `verdict` accepts, and `succession` moves the leadership
-//! meanwhile. The logs hold the state that must survive a move to another shard.
+//! segments with what `repair_fetch` finds and `verdict` accepts, and `succession` moves the
+//! leadership meanwhile. The logs hold the state that must survive a move to another shard.
 
 mod checker;
 mod gap_prober;
-mod inquiry;
+mod repair_fetch;
 mod repairer;
 mod succession;
 mod tombstones;

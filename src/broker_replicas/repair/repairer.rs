@@ -16,7 +16,7 @@ use base::{Duration, Instant, Loan, NodeId, Offset, Random, SortedMap, Token};
 use commitlog::{CopiedBatches, CopySpace, DeletedKeys, KeyPass};
 use shard_messages::PartitionKey;
 
-use super::inquiry::{Absence, Inquiry, Outcome};
+use super::repair_fetch::{Absence, Outcome, RepairFetch};
 use super::tombstones::{ScanProgress, TombstoneScan};
 use super::{Retry, backoff, find, is_unfenced};
 use crate::context::Context;
@@ -78,10 +78,10 @@ enum Obstacle {
 
 #[derive(Debug)]
 enum Stage {
-    Probing(Inquiry),
+    Probing(RepairFetch),
     Starting(Option<CopiedBatches>),
     Writing,
-    Fetching(Inquiry),
+    Fetching(RepairFetch),
     Scanning(Box<TombstoneScan>),
     /// The log must still want the same offsets when the pass is complete.
     Filtering(Range<Offset>, Box<KeyPass>),
@@ -187,7 +187,7 @@ impl Repairer {
         let damage = log.damaged_range(retry.failures as usize)?;
         let stage = match log.may_repair_alone(damage.start) {
             true => Stage::Starting(None),
-            false => Stage::Probing(Inquiry::new(cx, damage.clone(), state, state.leader)),
+            false => Stage::Probing(RepairFetch::new(cx, damage.clone(), state, state.leader)),
         };
         let attempt = Attempt {
             key,
@@ -226,13 +226,12 @@ impl Step<'_, '_> {
         }
         let wanted = log.wanted_range();
         match stage {
-            Stage::Probing(inquiry) => self.probe(attempt, inquiry),
+            Stage::Probing(fetch) => self.probe(attempt, fetch),
             Stage::Starting(first) => self.start(attempt, first),
             Stage::Stalled { until } if now < until => Some(stage),
             Stage::Writing | Stage::Stalled { .. } => match wanted {
-                Some(wanted) => {
-                    self.fetch(attempt, Inquiry::new(self.cx, wanted, self.state, attempt.source))
-                }
+                Some(wanted) => self
+                    .fetch(attempt, RepairFetch::new(self.cx, wanted, self.state, attempt.source)),
                 None => {
                     attempt.on_progress(now);
                     log.is_repairing().then_some(Stage::Writing)
@@ -252,11 +251,11 @@ impl Step<'_, '_> {
         &self.storage.logs()[self.token]
     }
 
-    fn probe(&mut self, attempt: &mut Attempt, mut inquiry: Inquiry) -> Option<Stage> {
-        match self.ask(attempt, &mut inquiry) {
-            None => Some(Stage::Probing(inquiry)),
+    fn probe(&mut self, attempt: &mut Attempt, mut fetch: RepairFetch) -> Option<Stage> {
+        match self.ask(attempt, &mut fetch) {
+            None => Some(Stage::Probing(fetch)),
             Some(Outcome::Found { batches, .. }) => Some(Stage::Starting(Some(batches))),
-            Some(Outcome::Absent(absence)) => match self.give_up(inquiry.wanted.start, &absence) {
+            Some(Outcome::Absent(absence)) => match self.give_up(fetch.wanted.start, &absence) {
                 GiveUp::NeedsRewrite => Some(Stage::Starting(None)),
                 GiveUp::KeptCorrupt | GiveUp::Done => None,
             },
@@ -291,14 +290,14 @@ impl Step<'_, '_> {
         has_room.then_some(())
     }
 
-    fn fetch(&mut self, attempt: &mut Attempt, mut inquiry: Inquiry) -> Option<Stage> {
-        match self.ask(attempt, &mut inquiry) {
-            None => Some(Stage::Fetching(inquiry)),
+    fn fetch(&mut self, attempt: &mut Attempt, mut fetch: RepairFetch) -> Option<Stage> {
+        match self.ask(attempt, &mut fetch) {
+            None => Some(Stage::Fetching(fetch)),
             Some(Outcome::Found { batches, .. }) => {
-                self.reserve(attempt, self.log().repair_bytes(&inquiry.wanted, Some(&batches)))?;
-                Some(self.take(attempt, inquiry.wanted, batches))
+                self.reserve(attempt, self.log().repair_bytes(&fetch.wanted, Some(&batches)))?;
+                Some(self.take(attempt, fetch.wanted, batches))
             }
-            Some(Outcome::Absent(absence)) => match self.give_up(inquiry.wanted.start, &absence) {
+            Some(Outcome::Absent(absence)) => match self.give_up(fetch.wanted.start, &absence) {
                 GiveUp::Done | GiveUp::NeedsRewrite => Some(Stage::Writing),
                 GiveUp::KeptCorrupt => None,
             },
@@ -393,15 +392,15 @@ impl Step<'_, '_> {
     }
 
     /// `None` while a request is in flight.
-    fn ask(&mut self, attempt: &mut Attempt, inquiry: &mut Inquiry) -> Option<Outcome> {
+    fn ask(&mut self, attempt: &mut Attempt, fetch: &mut RepairFetch) -> Option<Outcome> {
         let log = &self.storage.logs()[self.token];
-        let outcome = inquiry.advance(self.cx, self.client, log, self.state)?;
+        let outcome = fetch.advance(self.cx, self.client, log, self.state)?;
         attempt.obstacle = match &outcome {
             Outcome::Found { source, batches } => {
                 attempt.source = *source;
-                if !batches.is_empty() && log.is_doubtful(inquiry.wanted.start) {
-                    self.storage.logs_mut()[self.token].confirm_gap(inquiry.wanted.start);
-                    self.storage.logs_mut().request_care(self.token);
+                if !batches.is_empty() && log.is_doubtful(fetch.wanted.start) {
+                    self.storage.logs_mut()[self.token].confirm_gap(fetch.wanted.start);
+                    self.storage.logs_mut().on_integrity_changed(self.token);
                 }
                 None
             }
@@ -441,7 +440,7 @@ impl Step<'_, '_> {
     /// Ends the attempt, and returns the next one.
     fn finish(&mut self, attempt: &Attempt) -> Retry {
         let (failures, now) = (attempt.retry.failures, self.cx.now.mono);
-        self.storage.logs_mut().request_care(self.token);
+        self.storage.logs_mut().on_integrity_changed(self.token);
         let (log, damage) = (self.log(), &attempt.damage);
         if !log.is_repairing() && log.damaged_range(failures as usize).as_ref() != Some(damage) {
             return Retry::first(now);

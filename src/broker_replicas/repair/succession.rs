@@ -7,7 +7,7 @@ use base::{Duration, Instant, LeaderEpoch, LogRateLimiter, NodeId, SortedMap};
 use replication_rules::IsrChange;
 use shard_messages::PartitionKey;
 
-use super::inquiry::{Inquiry, Outcome};
+use super::repair_fetch::{Outcome, RepairFetch};
 use super::{backoff, find};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
@@ -23,7 +23,7 @@ const MISSING_GRACE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Succession {
     damaged: SortedMap<PartitionKey, Search>,
-    inquiry: Option<(PartitionKey, Inquiry)>,
+    fetch: Option<(PartitionKey, RepairFetch)>,
     wake_at: Option<Instant>,
     /// The unchanged ISR and the successor of each partition.
     requests: SortedMap<PartitionKey, (IsrChange, NodeId)>,
@@ -43,7 +43,7 @@ impl Default for Succession {
     fn default() -> Self {
         Self {
             damaged: SortedMap::new(),
-            inquiry: None,
+            fetch: None,
             wake_at: None,
             requests: SortedMap::new(),
             handovers: LogRateLimiter::new(1, HANDOVER_INTERVAL),
@@ -71,13 +71,13 @@ impl Succession {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.wake_at.filter(|_| self.inquiry.is_none())
+        self.wake_at.filter(|_| self.fetch.is_none())
     }
 
     /// Returns a response that it has not asked for.
     pub(super) fn on_response(&mut self, completion: Completion) -> Option<Completion> {
-        match &mut self.inquiry {
-            Some((_, inquiry)) => inquiry.on_response(completion),
+        match &mut self.fetch {
+            Some((_, fetch)) => fetch.on_response(completion),
             None => Some(completion),
         }
     }
@@ -89,17 +89,17 @@ impl Succession {
         storage: &LogManager,
     ) {
         if self.next_timer().is_some_and(|at| at <= cx.now.mono) {
-            self.inquiry = self.next_inquiry(cx, storage);
+            self.fetch = self.next_fetch(cx, storage);
         }
-        let Some((key, mut inquiry)) = self.inquiry.take() else { return };
+        let Some((key, mut fetch)) = self.fetch.take() else { return };
         let Some((token, state)) = find(cx, storage, key) else { return };
         let Some(log) = Some(&storage.logs()[token]).filter(|it| it.is_open()) else { return };
-        match inquiry.advance(cx, client, log, state) {
-            None => self.inquiry = Some((key, inquiry)),
+        match fetch.advance(cx, client, log, state) {
+            None => self.fetch = Some((key, fetch)),
             Some(Outcome::Found { source, .. }) => self.hand_over(cx, key, state, source),
             // Followers cannot copy a batch that was damaged before its commit. Another leader
             // continues without it.
-            Some(_) if inquiry.wanted.start >= log.high_watermark() => {
+            Some(_) if fetch.wanted.start >= log.high_watermark() => {
                 if let Some(successor) = best_successor(cx, state) {
                     self.hand_over(cx, key, state, successor);
                 }
@@ -108,11 +108,11 @@ impl Succession {
         }
     }
 
-    fn next_inquiry(
+    fn next_fetch(
         &mut self,
         cx: &Context<'_>,
         storage: &LogManager,
-    ) -> Option<(PartitionKey, Inquiry)> {
+    ) -> Option<(PartitionKey, RepairFetch)> {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.damaged.retain(|key, search| {
             let Some((token, state)) = find(cx, storage, *key) else { return false };
@@ -132,7 +132,7 @@ impl Succession {
         (search.next_at, search.attempts) = (Some(now + backoff(turn)), turn.wrapping_add(1));
         let damage = storage.logs()[token].damaged_range(turn as usize)?;
         let successor = best_successor(cx, state)?;
-        Some((key, Inquiry::new(cx, damage, state, successor)))
+        Some((key, RepairFetch::new(cx, damage, state, successor)))
     }
 
     fn hand_over(

@@ -8,7 +8,7 @@ use std::ops::Range;
 use base::{Instant, NodeId, Offset};
 use commitlog::{DeletedKeys, KeyPass};
 
-use super::inquiry::{Inquiry, Outcome};
+use super::repair_fetch::{Outcome, RepairFetch};
 use crate::context::Context;
 use crate::inter_broker::{Completion, InterBrokerClient};
 use crate::logs::ManagedLog;
@@ -26,7 +26,7 @@ pub(super) struct TombstoneScan {
 enum Stage {
     /// The next Fetch is within the repair rate at this time.
     Throttled(Instant),
-    Fetching(Inquiry),
+    Fetching(Box<RepairFetch>),
     Collecting(Box<KeyPass>),
 }
 
@@ -57,8 +57,8 @@ impl TombstoneScan {
     }
 
     pub(super) fn on_response(&mut self, completion: Completion) {
-        if let Stage::Fetching(inquiry) = &mut self.stage {
-            inquiry.on_response(completion);
+        if let Stage::Fetching(fetch) = &mut self.stage {
+            fetch.on_response(completion);
         }
     }
 
@@ -76,9 +76,10 @@ impl TombstoneScan {
             }
             Stage::Throttled(until) if now < *until => return ScanProgress::Waiting,
             Stage::Throttled(_) => {
-                self.stage = Stage::Fetching(Inquiry::of_one(self.remaining.clone(), self.source));
+                let fetch = RepairFetch::of_one(self.remaining.clone(), self.source);
+                self.stage = Stage::Fetching(Box::new(fetch));
             }
-            Stage::Fetching(inquiry) => match inquiry.advance(cx, client, log, state) {
+            Stage::Fetching(fetch) => match fetch.advance(cx, client, log, state) {
                 None => return ScanProgress::Waiting,
                 Some(Outcome::Found { batches, .. }) => {
                     (self.remaining.start, self.has_advanced) = (batches.end(), true);

@@ -545,7 +545,7 @@ impl ReplicaManager {
             LogUpdate::AckLimitRaised => self.advance(cx, token),
             LogUpdate::Opened => {
                 partition.on_opened(&mut logs[token]);
-                logs.request_care_if_needed(token);
+                logs.on_integrity_changed_if_needed(token);
                 self.resume(cx, token);
                 self.storage.close_if_awaited(cx, token);
             }

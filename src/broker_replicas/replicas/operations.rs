@@ -199,7 +199,7 @@ impl Operations {
                     Some(offset) => logs[token].suspect(offset),
                     None => logs[token].request_checks(),
                 }
-                logs.request_care(token);
+                logs.on_integrity_changed(token);
                 Some(OperationOutput::VerifyLog(()))
             }
             Operation::DeleteRecords(deletion) => {

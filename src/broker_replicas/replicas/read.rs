@@ -353,7 +353,7 @@ fn plan_read(
         Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),
         Ok(Read::Busy) => return Err((token, Blocker::Busy)),
         Err(error) => {
-            logs.request_care_if_needed(token);
+            logs.on_integrity_changed_if_needed(token);
             return Ok(Err(match error {
                 // Every client retries this code, with the metadata that shows a handover.
                 ReadError::AwaitsRepair => ErrorCode::NOT_LEADER_OR_FOLLOWER,

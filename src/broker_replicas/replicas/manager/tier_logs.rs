@@ -84,7 +84,7 @@ impl TierLogs<'_> {
         let Some(token) = self.0.serving(key) else { return };
         let logs = self.0.storage.logs_mut();
         if logs[token].set_uncopied_from(offset) {
-            logs.request_care_if_needed(token);
+            logs.on_integrity_changed_if_needed(token);
         }
     }
 

@@ -25,7 +25,7 @@ const FETCH_WAIT_MS: i32 = 200;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct Inquiry {
+pub(super) struct RepairFetch {
     pub(super) wanted: Range<Offset>,
     /// The one replica that counts, or `None` for all replicas of the partition.
     only: Option<NodeId>,
@@ -81,7 +81,7 @@ enum Reply {
     AskAgain(Question),
 }
 
-impl Inquiry {
+impl RepairFetch {
     /// Asks the ISR first, starting with `preferred`.
     pub(super) fn new(
         cx: &Context<'_>,
