@@ -55,6 +55,8 @@ pub enum Excuse {
     NoCopyLeft,
     /// The only replica with a batch was absent from an unclean election, and has set it aside.
     SetAside,
+    /// That replica had stopped gracefully, and its high watermark had not reached the batch.
+    AboveHighWatermark,
     /// The store loses an object whose copy was never recorded as finished.
     UnfinishedCopy,
     /// The store loses an object whose records are in other objects.

@@ -14,7 +14,6 @@ use protocol::{
 };
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
 use sim::scripted::Cluster;
-use telemetry::NodeReport;
 
 const RECORDS: usize = 12;
 const SLOW: (&str, &str) = ("corelane.cold.read.min.rate", "65536");
@@ -160,10 +159,7 @@ fn a_reassignment_does_not_wait_for_a_batch_that_is_corrupt_on_every_replica() {
     let unknown_tags = LogCheck(Some(Offset(0))).tags();
     let topics = vec![TopicRequest { name: "t".into(), partition_indexes: vec![0], unknown_tags }];
     cluster.call(0, &DescribeProducersRequest { topics, ..Default::default() });
-    let has_found_it =
-        |it: &mut Cluster| NodeReport::new(it.world().reports(0)).replicas().damaged == 1;
-    assert!(cluster.time_until(60_000, 100, has_found_it).is_some());
-    cluster.run_ms(3_000);
+    assert!(cluster.time_until(60_000, 100, |it| is_damaged(it)).is_some());
     keep_only_node_0(&mut cluster);
     await_one_replica(&mut cluster);
 }

@@ -75,6 +75,17 @@ pub(super) fn set_aside(disk: &Disk) -> BTreeSet<Stored> {
     disk.files().into_iter().filter_map(batches).flatten().collect()
 }
 
+/// The high watermarks of a broker that has stopped gracefully, by partition.
+pub(super) fn final_high_watermarks(disk: &Disk) -> BTreeMap<i32, i64> {
+    let checkpoint = |marker: PathBuf| {
+        let bytes = disk.peek(&marker.with_file_name("replication-offset-checkpoint"))?;
+        commitlog::parse_offsets(&String::from_utf8_lossy(bytes)).ok()
+    };
+    let markers = disk.files().into_iter().filter(|it| it.ends_with(".kafka_cleanshutdown"));
+    let entries = markers.filter_map(checkpoint).flatten().filter(|(it, _)| *it.topic == *TOPIC);
+    entries.map(|(it, offset)| (it.partition.0, offset.0)).collect()
+}
+
 fn is_segment(path: &Path, partition: i32) -> bool {
     path.extension().is_some_and(|it| it == "log")
         && path.parent().is_some_and(|it| it.ends_with(format!("{TOPIC}-{partition}")))

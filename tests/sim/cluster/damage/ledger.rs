@@ -1,7 +1,7 @@
 //! The rule: an acknowledged record stays readable, or is reported and recoverable, while any
 //! replica holds it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::BROKERS;
 use super::clocks::Clocks;
@@ -35,6 +35,8 @@ pub(super) struct Census {
     /// Whether all replicas of a topic without `flush.messages=1` have lost power.
     pub(super) lost_unsynced: bool,
     pub(super) absent: Option<usize>,
+    /// The high watermarks with which that broker has stopped gracefully, by partition.
+    pub(super) final_high_watermarks: BTreeMap<i32, i64>,
     /// The partitions that the operator has elected uncleanly while that broker was absent.
     pub(super) unclean_elections: Vec<i32>,
 }
@@ -76,7 +78,11 @@ impl Census {
         match holders[..] {
             [] if self.lost_unsynced => Ok(Excuse::NoCopyLeft),
             [only] if was_unclean && self.absent == Some(only) => {
-                is_set_aside.then_some(Excuse::SetAside).ok_or_else(|| broken("not set aside"))
+                match self.final_high_watermarks.get(&batch.partition) {
+                    _ if is_set_aside => Ok(Excuse::SetAside),
+                    Some(end) if batch.offset >= *end => Ok(Excuse::AboveHighWatermark),
+                    _ => Err(broken("not set aside")),
+                }
             }
             _ => Err(broken("lost record")),
         }

@@ -98,7 +98,7 @@ impl Script<'_> {
         }
         self.note(&format!("{incident:?}"));
         if self.scenario.is_nearly_full {
-            self.shrink_disk(incident.victim);
+            self.shrink_disk(incident.victim)?;
         }
         let mut census = self.strike(incident, copy)?;
         let mut interruption = incident.interruption;
@@ -151,6 +151,9 @@ impl Script<'_> {
             next_batch: self.run.workload.ledger().next_batch,
             lost_unsynced: all_lost_power && !self.scenario.is_synced,
             absent: incident.absent,
+            final_high_watermarks: (incident.absent)
+                .map(|node| copies::final_high_watermarks(self.run.env.world.peek_disk(node)))
+                .unwrap_or_default(),
             unclean_elections: Vec::new(),
         })
     }

@@ -16,6 +16,8 @@ use crate::violation::{Violation, ensure};
 const ROOM_BYTES: u64 = 400_000;
 const BALLAST_BATCHES: usize = 12;
 const BALLAST_BATCH_BYTES: usize = 50_000;
+/// A real disk does not shrink, so the broker may rely on its last measurement for this long.
+const MEASUREMENT: Duration = Duration::from_millis(1_200);
 /// Enough for the scrub to find the damage.
 const OBSERVATION: Duration = Duration::from_secs(6);
 
@@ -39,9 +41,10 @@ impl Script<'_> {
     }
 
     /// The victim's logs must be intact and in sync, so that their repair needs no lasting space.
-    pub(super) fn shrink_disk(&mut self, victim: usize) {
+    pub(super) fn shrink_disk(&mut self, victim: usize) -> Result<(), Violation> {
         let disk = self.run.env.world.disk(victim);
         disk.set_capacity_bytes(disk.used_bytes() + 2 * RESERVE_BYTES + ROOM_BYTES);
+        self.run.run_for(MEASUREMENT)
     }
 
     /// Lets the bystander write for a while. The operator then makes room for the repair.

@@ -64,7 +64,8 @@ fn an_elected_replica_hands_over_while_other_logs_are_being_repaired() {
     topics.iter().for_each(|topic| await_isr(&mut cluster, topic, 2));
     let epochs = topics.map(|topic| cluster.partition(topic, 0).leader_epoch.0);
     cluster.call(1, &ElectLeadersRequest { topic_partitions: None, ..Default::default() });
-    cluster.run_ms(1_000);
+    // A short repair would end without a handover.
+    cluster.run_ms(3_000);
     let after = topics.map(|it| (cluster.leader(it, 0), cluster.partition(it, 0).leader_epoch.0));
     assert_eq!(after, epochs.map(|epoch| (1, epoch + 2)));
 }
