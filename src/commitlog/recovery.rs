@@ -814,8 +814,10 @@ impl Recovery {
         let mut outstanding = 0;
         if walk.invalid.is_some() {
             let length = walk.valid_bytes;
-            out.push(FileEffect::Truncate { token: STEP, file: walk.log, length });
-            outstanding += 1;
+            out.push(FileEffect::Truncate { token: STEP, file: walk.log.clone(), length });
+            // New records reuse these offsets, so a power loss must not bring the old ones back.
+            out.push(FileEffect::Sync { token: STEP, file: walk.log });
+            outstanding += 2;
         }
         if self.waiting.is_empty() {
             *segment.positions_mut() = walk.positions;

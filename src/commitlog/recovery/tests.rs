@@ -292,8 +292,9 @@ fn segments_deleted_by_recovery_stay_deleted_after_a_power_loss() {
     let bench = Bench::open(disk, LogConfig::default(), Checkpoints::default());
     let (cases, _, end) = opened(&bench);
     assert!(cases.contains(&Case::Torn) && end == Offset(0), "{cases:?}, {end}");
-    // One more makes the removal of the snapshot at the old end durable.
-    assert_eq!((bench.disk.count("sync"), bench.disk.count("sync directory")), (0, later + 1));
+    // The truncated segment is synced. One more sync of the directory makes the removal of the
+    // snapshot at the old end durable.
+    assert_eq!((bench.disk.count("sync"), bench.disk.count("sync directory")), (1, later + 1));
 }
 
 #[test]

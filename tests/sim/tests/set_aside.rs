@@ -229,6 +229,27 @@ fn recovery_keeps_the_records_that_follow_a_corrupt_batch() {
     cluster.world().disk(OLD).flip_bit(&first, 72 + 68);
     cluster.world().disk(OLD).uninstall(&first.with_extension("index"));
     cluster.start(OLD);
-    cluster.wait_until("it reports the files", |it| metrics(it) == (3, 6 * 72));
-    assert_eq!(durable_offsets(cluster.world().disk(OLD)), [2, 3, 4, 5, 6]);
+    cluster.wait_until("it reports the files", |it| metrics(it) == (1, 2 * 72));
+    assert_eq!(durable_offsets(cluster.world().disk(OLD)), [2]);
+    // As in Kafka, the later segments stay in the log.
+    cluster.wait_until("it leads", |it| it.fetch("t", 0).error_code == protocol::ErrorCode::NONE);
+    for offset in [0, 3, 6] {
+        let first = &sim::scripted::batches(&cluster.fetch("t", offset))[0];
+        assert_eq!(first.header().base_offset.0, offset);
+    }
+}
+
+#[test]
+fn a_power_loss_cannot_bring_back_what_recovery_has_truncated() {
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[OLD], &[("flush.messages", "1")]);
+    (0..3).for_each(|_| _ = cluster.write("t", ("lost", None)));
+    cluster.kill(OLD);
+    let segment = Path::new(FIRST_DIRECTORY).join("t-0/00000000000000000000.log");
+    cluster.world().disk(OLD).flip_bit(&segment, 68);
+    cluster.start(OLD);
+    cluster.wait_until("it is truncated", |it| it.files(OLD, "t-0", ".log")[0].1 == 0);
+    cluster.run_ms(1_000);
+    let durable = cluster.world().disk(OLD).durable_files();
+    assert_eq!(durable.iter().find(|(path, _)| *path == segment).map(|it| it.1.len()), Some(0));
 }
