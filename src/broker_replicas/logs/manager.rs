@@ -670,7 +670,7 @@ impl LogManager {
                 self.logs.set_loading(token, false);
                 return Some(LogUpdate::Truncated);
             }
-            LogEvent::NeedsCare => return self.on_care_needed(token),
+            LogEvent::NeedsCare => return self.on_care_needed(cx, token),
             LogEvent::CommittedRemoved => self.on_committed_removed(cx, token),
             LogEvent::Renamed => self.release_name(token),
             // A shutdown does not wait for disk space.
@@ -708,7 +708,8 @@ impl LogManager {
         None
     }
 
-    fn on_care_needed(&mut self, token: Token) -> Option<LogUpdate> {
+    fn on_care_needed(&mut self, cx: &mut Context<'_>, token: Token) -> Option<LogUpdate> {
+        self.logs.run(cx, token, |log, _, effects, _| log.record_damage(effects));
         self.logs.count_damage(token);
         if !self.logs[token].lacks_segments() {
             self.allow_fetching(token);

@@ -22,7 +22,12 @@ impl Log {
                 }
                 Finding::Corrupt(from) if (first..self.end_offset()).contains(&from) => {
                     let base = self.segments[self.segments.index_containing(from)].base;
-                    self.add_damage(base, DamageKind::Corrupt, from, "a batch is invalid");
+                    self.add_damage(
+                        base,
+                        DamageKind::Corrupt,
+                        from,
+                        "an earlier check has failed here",
+                    );
                     // The file may have been replaced since.
                     self.integrity.unverified.insert(base);
                 }
@@ -33,9 +38,9 @@ impl Log {
         self.integrity.retain(&self.segments);
     }
 
-    /// Brings the markers up to date, one change at a time.
+    /// Brings the markers up to date, one change at a time. Call it when the damage has changed.
     #[inline]
-    pub(super) fn record_damage(&mut self, out: &mut LogEffects) {
+    pub fn record_damage(&mut self, out: &mut LogEffects) {
         if self.has_damaged_segments() || !self.damage_record.is_empty() {
             self.update_damage_record(out);
         }

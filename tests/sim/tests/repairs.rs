@@ -218,3 +218,18 @@ fn a_repair_waits_for_space_instead_of_filling_the_disk() {
     await_repair(&mut cluster);
     assert_eq!(stored(&mut cluster, DAMAGED), before);
 }
+
+#[test]
+fn damage_in_an_idle_log_is_recorded_at_once() {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.create_topic("t", &[DAMAGED, 0], &[("internal.segment.bytes", "1000")]);
+    (0..5).for_each(|_| _ = cluster.write("t", ("key", VALUE)));
+    cluster.stop(0);
+    cluster.run_ms(1_000);
+    let first = segments(&mut cluster, DAMAGED).remove(0);
+    cluster.world().disk(DAMAGED).flip_bit(&first, 200);
+    cluster.wait_until("its marker is durable", |it| {
+        let files = it.world().disk(DAMAGED).durable_files();
+        files.iter().any(|(path, _)| *path == first.with_extension("corrupt.deleted"))
+    });
+}
