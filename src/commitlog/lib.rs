@@ -87,7 +87,7 @@ pub use producers::{
 pub use reader::{Read, ReadPlan, ReadRequest};
 pub use recovery_case::{Case, Cases};
 pub use restart::{BadRestartPoint, RestartPoint};
-pub use searcher::ReadError;
+pub use searcher::{LookupPin, ReadError};
 pub use segment_check::{CheckReason, SegmentCheck};
 pub use segment_checkpoint::{BadCheckpoint, CheckpointName, SegmentCheckpoint};
 pub use set_aside::{SetAsideFile, SetAsideFiles};

@@ -29,9 +29,9 @@ pub enum Read {
     /// The bytes to send.
     Plan(ReadPlan),
     /// A file position is being looked up. Retry after [`crate::LogEvent::Located`] with this
-    /// ticket.
+    /// ticket. Hold [`crate::Log::pin_lookup`] until the read succeeds, or retry after every lookup.
     Locating(Ticket),
-    /// Too many lookups are in progress. Retry after any of them.
+    /// The queue of lookups is full, or the log is being renamed. Retry after any lookup, or then.
     Busy,
 }
 
@@ -178,12 +178,8 @@ impl Reader<'_> {
         relative.into_iter().flatten().min().map(|it| segment.base.plus(i64::from(it))).or(next)
     }
 
-    /// One search serves all reads of the same offset.
     fn locate(&mut self, offset: Offset, out: &mut LogEffects) -> Read {
-        let ticket = match self.searcher.locating(offset) {
-            None if self.may_locate => self.searcher.locate(self.segments, offset, out),
-            ticket => ticket,
-        };
-        ticket.map_or(Read::Busy, Read::Locating)
+        let ticket = self.may_locate.then(|| self.searcher.locate(self.segments, offset, out));
+        ticket.flatten().map_or(Read::Busy, Read::Locating)
     }
 }

@@ -9,7 +9,7 @@ mod walk;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use base::{Offset, Slab, Token};
+use base::{Map, Offset, Slab, Token};
 use bytes::Bytes;
 use io_api::{FileEffect, FileRef, IoError, IoResult, Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES};
@@ -18,13 +18,16 @@ use crate::index::{self, OffsetEntry};
 use crate::segments::Segments;
 use crate::step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Step, Ticket};
 
+pub use cache::LookupPin;
 use cache::PositionCache;
 use offset::OffsetSearch;
 use timestamp::TimestampSearch;
 
-/// Concurrent searches of one log.
+/// The running searches of one log, of each kind: for offsets, for timestamps, and reads ahead.
 const SEARCHES_MAX: Tunable = Tunable::new("searches", 2, 64);
-/// The results of offset searches that a log keeps.
+/// The searches for offsets that wait for their turn in one log.
+const QUEUED_MAX: Tunable = Tunable::new("queued lookups", 1, 16_384);
+/// The latest results of offset searches that a log keeps, beside those that requests have pinned.
 const RESULTS_MAX: Tunable = Tunable::new("search results", 8, 128);
 
 /// Why a read has failed.
@@ -62,6 +65,11 @@ pub(crate) struct FoundBatch {
 pub(crate) struct Searcher {
     /// A search is taken out of its slot while it advances. The slots outlive it, so it is boxed.
     searches: Slab<Option<Box<Search>>>,
+    /// The searches for offsets, running or queued. All reads of one offset share one.
+    lookups: Map<Offset, (Ticket, LookupPin)>,
+    /// Those that have not started, in the order of their arrival.
+    lookup_queue: VecDeque<Token>,
+    reads_ahead: usize,
     /// Searches that must scan the records of a batch. Only the first can have its batch in memory.
     batch_queue: VecDeque<Token>,
     /// The search whose batch is being read. It precedes the queue.
@@ -74,6 +82,8 @@ pub(crate) struct Searcher {
 /// A search has at most one read in flight.
 #[derive(Debug)]
 enum Search {
+    /// A search for this offset that is queued, or whose segment the cleaner has replaced.
+    Unstarted(Offset),
     Offset(OffsetSearch),
     Timestamp(TimestampSearch),
     /// Reads the header at the end of a slice, since the next fetch will ask for its base offset.
@@ -82,7 +92,7 @@ enum Search {
         position: u32,
         last_offset: Offset,
     },
-    /// The cleaner has replaced its segment. A timestamp search restarts by itself.
+    /// The cleaner has replaced its segment. A timestamp search restarts, and a read ahead ends.
     Invalidated(Option<TimestampSearch>),
 }
 
@@ -108,8 +118,16 @@ impl Searcher {
         let searches_max = SEARCHES_MAX.count(tuning);
         // A read can need two results at once, and running searches must not displace them.
         let cache = PositionCache::new(RESULTS_MAX.count(tuning).max(2 * searches_max));
-        let searches = Slab::new(searches_max);
-        Self { searches, batch_queue: VecDeque::new(), batch_read: None, cache, corrupt: None }
+        Self {
+            searches: Slab::new(3 * searches_max + QUEUED_MAX.count(tuning)),
+            lookups: Map::default(),
+            lookup_queue: VecDeque::new(),
+            reads_ahead: 0,
+            batch_queue: VecDeque::new(),
+            batch_read: None,
+            cache,
+            corrupt: None,
+        }
     }
 }
 
@@ -142,9 +160,22 @@ impl Searcher {
         self.cache.index_block(segment)
     }
 
-    /// Call it whenever a segment is truncated, replaced or deleted.
+    /// Call it whenever segments are truncated or added between others.
     pub(crate) fn clear_cache(&mut self) {
         self.cache.clear();
+    }
+
+    /// The segments below `base` are deleted.
+    pub(crate) fn forget_below(&mut self, base: Offset) {
+        self.cache.forget(Offset(0)..base);
+    }
+
+    /// Frees the memory that a crowd of readers has left behind.
+    pub(crate) fn release_unused(&mut self, tuning: Tuning) {
+        self.cache.sweep();
+        if self.is_idle() && self.searches.slot_count() > SEARCHES_MAX.count(tuning) {
+            self.cancel_all(tuning);
+        }
     }
 
     /// The memory of the cached index block.
@@ -164,25 +195,61 @@ impl Searcher {
         self.searches.is_empty()
     }
 
-    /// The search for `offset` that is in progress, if any.
-    pub(crate) fn locating(&self, offset: Offset) -> Option<Ticket> {
-        let is_same =
-            |it: Option<&Search>| matches!(it, Some(Search::Offset(it)) if it.offset() == offset);
-        let found = self.searches.iter().find(|(_, search)| is_same(search.as_deref()));
-        found.map(|(token, _)| Ticket(token))
-    }
-
-    /// Starts a search for an offset, unless there are too many searches.
+    /// Starts or queues a search for an offset, unless it has one. `None` if the queue is full. A
+    /// [`LogEvent::Located`] is then certain to follow.
     pub(crate) fn locate(
         &mut self,
         segments: &Segments,
         offset: Offset,
         out: &mut LogEffects,
     ) -> Option<Ticket> {
-        let at = segments.index_containing(offset);
-        let search = OffsetSearch::new(segments, &self.cache, at, offset);
-        let first_read = search.next_read(segments);
-        self.start(Search::Offset(search), first_read, out)
+        if let Some((ticket, _)) = self.lookups.get(&offset) {
+            return Some(*ticket);
+        }
+        let ticket = if self.lookup_queue.is_empty() && self.may_start_lookup(segments) {
+            let at = segments.index_containing(offset);
+            let search = OffsetSearch::new(segments, &self.cache, at, offset);
+            let first_read = search.next_read(segments);
+            self.start(Search::Offset(search), first_read, out)
+        } else if self.lookup_queue.len() < QUEUED_MAX.count(segments.tuning()) {
+            let token = self.insert(Search::Unstarted(offset));
+            self.lookup_queue.push_back(token);
+            Ticket(token)
+        } else {
+            return None;
+        };
+        self.lookups.insert(offset, (ticket, LookupPin::default()));
+        Some(ticket)
+    }
+
+    /// `None` unless this is a search for an offset that has not ended.
+    pub(crate) fn pin(&self, Ticket(token): Ticket) -> Option<LookupPin> {
+        let offset = self.searches.get(token)?.as_ref()?.sought_offset()?;
+        self.lookups.get(&offset).map(|(_, pin)| pin.clone())
+    }
+
+    fn may_start_lookup(&self, segments: &Segments) -> bool {
+        self.lookups.len() - self.lookup_queue.len() < SEARCHES_MAX.count(segments.tuning())
+    }
+
+    fn start_queued(
+        &mut self,
+        segments: &Segments,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        while self.may_start_lookup(segments)
+            && let Some(token) = self.lookup_queue.pop_front()
+        {
+            let mut search = self.take(token).expect("a queued search is in its slot");
+            let next = search.restart(segments, &self.cache);
+            self.step(token, search, next, out, events);
+        }
+    }
+
+    /// Whether a further search for a timestamp must wait until one has ended with its event.
+    pub(crate) fn has_too_many_timestamp_searches(&self, tuning: Tuning) -> bool {
+        self.searches.len() - self.lookups.len() - self.reads_ahead >= SEARCHES_MAX.count(tuning)
     }
 
     /// Starts a search for a timestamp, or for the largest one, unless there are too many searches.
@@ -192,8 +259,11 @@ impl Searcher {
         timestamp: Option<i64>,
         out: &mut LogEffects,
     ) -> Option<Ticket> {
+        if self.has_too_many_timestamp_searches(segments.tuning()) {
+            return None;
+        }
         let search = TimestampSearch::new(timestamp, segments[0].base);
-        self.start(Search::Timestamp(search), TimestampSearch::first_read(segments), out)
+        Some(self.start(Search::Timestamp(search), TimestampSearch::first_read(segments), out))
     }
 
     /// Whether the largest timestamps of these segments are known. If not, a search loads them,
@@ -207,8 +277,10 @@ impl Searcher {
         let Some(at) = indexes.into_iter().find(|at| segments[*at].lacks_timestamp()) else {
             return true;
         };
-        let (search, first_read) = TimestampSearch::loading(segments, at);
-        self.start(Search::Timestamp(search), first_read, out);
+        if !self.has_too_many_timestamp_searches(segments.tuning()) {
+            let (search, first_read) = TimestampSearch::loading(segments, at);
+            self.start(Search::Timestamp(search), first_read, out);
+        }
         false
     }
 
@@ -225,20 +297,27 @@ impl Searcher {
         let entries = self.cache.index_block(segment.base);
         let entry = entries[..entries.partition_point(|entry| entry.position <= limit)].last()?;
         let position = Some(entry.position).filter(|position| *position > start)?;
-        let last_offset = segment.base.plus(i64::from(entry.relative_offset));
-        let (file, length) = (segments.log_of(segment), HEADER_BYTES as u32);
-        let search = Search::ReadAhead { segment: segment.base, position, last_offset };
-        self.start(search, Next::Read { file, position: u64::from(position), length }, out);
+        if self.reads_ahead < SEARCHES_MAX.count(segments.tuning()) {
+            let last_offset = segment.base.plus(i64::from(entry.relative_offset));
+            let (file, length) = (segments.log_of(segment), HEADER_BYTES as u32);
+            let search = Search::ReadAhead { segment: segment.base, position, last_offset };
+            self.start(search, Next::Read { file, position: u64::from(position), length }, out);
+            self.reads_ahead += 1;
+        }
         Some(position)
     }
 
-    fn start(&mut self, search: Search, first: Next, out: &mut LogEffects) -> Option<Ticket> {
-        let token = self.searches.insert(Some(Box::new(search))).ok()?;
+    fn insert(&mut self, search: Search) -> Token {
+        self.searches.must_insert(Some(Box::new(search)), "each kind of search has its limit")
+    }
+
+    fn start(&mut self, search: Search, first: Next, out: &mut LogEffects) -> Ticket {
+        let token = self.insert(search);
         let Next::Read { file, position, length } = first else {
             panic!("a written offset has bytes to search: {:?}", self.searches.get(token))
         };
         out.push(FileEffect::Read { token: LogStep(Step::Search(token)), file, position, length });
-        Some(Ticket(token))
+        Ticket(token)
     }
 
     /// Fails if a search for an offset has read nothing where its segment has batches.
@@ -272,8 +351,9 @@ impl Searcher {
         let at = search.segment().and_then(|base| segments.index_of(base));
         let next = match (&mut search, at) {
             _ if is_abandoned => Next::SegmentDeleted,
-            (Search::Invalidated(_), _) => search.restart(segments),
-            (_, None) => Next::SegmentDeleted,
+            (Search::Unstarted(_) | Search::Invalidated(_), _) | (_, None) => {
+                search.restart(segments, &self.cache)
+            }
             (Search::Offset(it), Some(at)) => it.on_read(segments, &mut self.cache, at, &result?),
             (Search::Timestamp(it), Some(at)) => it.on_read(segments, at, &result?),
             (&mut Search::ReadAhead { segment, position, last_offset }, _) => {
@@ -283,9 +363,9 @@ impl Searcher {
                     && let Some(Ok(bytes)) = header.batch_bytes().map(u32::try_from)
                 {
                     let found = FoundBatch { segment, position, bytes };
-                    self.cache.insert(header.base_offset, Ok(found));
+                    self.cache.insert(header.base_offset, Ok(found), None);
                 }
-                self.searches.remove(token);
+                self.remove(token, &search);
                 return Ok(());
             }
         };
@@ -295,7 +375,14 @@ impl Searcher {
             _ => {}
         }
         self.step(token, search, next, out, events);
+        self.start_queued(segments, out, events);
         Ok(())
+    }
+
+    /// Whether a search ignores its read, whose file a full disk may have refused to create.
+    pub(crate) fn ignores_read(&self, token: Token) -> bool {
+        let search = self.searches.get(token).and_then(Option::as_deref);
+        matches!(search, Some(Search::Timestamp(it)) if it.is_starting())
     }
 
     pub(crate) fn segment_of(&self, token: Token) -> Option<Offset> {
@@ -349,9 +436,9 @@ impl Searcher {
                         self.batch_read = Some(token);
                         search.read_batch(segments, at)
                     }
-                    None => Next::SegmentDeleted,
+                    None => restart_timestamp_search(search, segments),
                 },
-                Search::Invalidated(Some(_)) => search.restart(segments),
+                Search::Invalidated(Some(_)) => search.restart(segments, &self.cache),
                 other => base::unexpected(&other),
             };
             let is_paused = matches!(next, Next::ScanBatch);
@@ -367,6 +454,15 @@ impl Searcher {
         self.searches.get_mut(token).and_then(Option::take).map(|search| *search)
     }
 
+    /// Returns the pin of a search for an offset.
+    fn remove(&mut self, token: Token, search: &Search) -> Option<LookupPin> {
+        self.searches.remove(token);
+        if matches!(search, Search::ReadAhead { .. } | Search::Invalidated(None)) {
+            self.reads_ahead -= 1;
+        }
+        self.lookups.remove(&search.sought_offset()?).map(|(_, pin)| pin)
+    }
+
     /// Issues the next read of a search, or reports its result.
     fn step(
         &mut self,
@@ -380,7 +476,7 @@ impl Searcher {
         if matches!(next, Next::Corrupt) {
             self.corrupt = search.segment();
         }
-        let event = match (next, &search) {
+        let (event, result) = match (next, &search) {
             (next @ (Next::Read { .. } | Next::QueueBatch | Next::ScanBatch), _) => {
                 if let Next::Read { file, position, length } = next {
                     let token = LogStep(Step::Search(token));
@@ -390,23 +486,21 @@ impl Searcher {
                     Some(Box::new(search));
                 return;
             }
-            (Next::Located(result), Search::Offset(search)) => {
-                self.cache.insert(search.offset(), result);
-                LogEvent::Located { ticket }
+            (Next::Located(result), _) => (LogEvent::Located { ticket }, Some(result)),
+            (Next::Corrupt, Search::Offset(_)) => {
+                (LogEvent::Located { ticket }, Some(Err(ReadError::Corrupt)))
             }
-            (Next::Corrupt, Search::Offset(search)) => {
-                self.cache.insert(search.offset(), Err(ReadError::Corrupt));
-                LogEvent::Located { ticket }
+            (Next::Timestamp(found), _) => (LogEvent::TimestampFound { ticket, found }, None),
+            (Next::Corrupt, _) => (LogEvent::SearchFailed { ticket, is_corrupt: true }, None),
+            (Next::SegmentDeleted, Search::Timestamp(_) | Search::Invalidated(Some(_))) => {
+                (LogEvent::SearchFailed { ticket, is_corrupt: false }, None)
             }
-            (Next::Located(_), _) => unreachable!("only an offset search locates a batch"),
-            (Next::Timestamp(found), _) => LogEvent::TimestampFound { ticket, found },
-            (Next::Corrupt, _) => LogEvent::SearchFailed { ticket, is_corrupt: true },
-            (Next::SegmentDeleted, Search::Timestamp(_)) => {
-                LogEvent::SearchFailed { ticket, is_corrupt: false }
-            }
-            (Next::SegmentDeleted, _) => LogEvent::Located { ticket },
+            (Next::SegmentDeleted, _) => (LogEvent::Located { ticket }, None),
         };
-        self.searches.remove(token);
+        let pin = self.remove(token, &search);
+        if let Some((offset, result)) = search.sought_offset().zip(result) {
+            self.cache.insert(offset, result, pin);
+        }
         events.push(event);
     }
 
@@ -414,13 +508,16 @@ impl Searcher {
     pub(crate) fn invalidate(&mut self, segments: &Segments, first: Offset, last: Offset) {
         for search in self.searches.iter_mut().filter_map(|(_, slot)| slot.as_deref_mut()) {
             if search.segment().is_some_and(|base| (first..=last).contains(&base)) {
-                *search = Search::Invalidated(match search {
-                    Search::Timestamp(search) => Some(search.restarted_at(segments[0].base)),
-                    _ => None,
-                });
+                *search = match search {
+                    Search::Offset(it) => Search::Unstarted(it.offset()),
+                    Search::Timestamp(it) => {
+                        Search::Invalidated(Some(it.restarted_at(segments[0].base)))
+                    }
+                    _ => Search::Invalidated(None),
+                };
             }
         }
-        self.clear_cache();
+        self.cache.forget(first..segments.end_of(segments.index_containing(last)));
     }
 
     /// Ends every search without an event.
@@ -430,8 +527,10 @@ impl Searcher {
 
     /// Ends the searches that have no read in flight, without an event.
     pub(crate) fn cancel_queued(&mut self) {
-        for token in self.batch_queue.drain(..) {
-            self.searches.remove(token);
+        let queues = [&mut self.batch_queue, &mut self.lookup_queue].map(std::mem::take);
+        for token in queues.into_iter().flatten() {
+            let search = self.take(token).expect("a queued search is in its slot");
+            self.remove(token, &search);
         }
     }
 }
@@ -442,15 +541,44 @@ impl Search {
             Self::Offset(search) => Some(search.segment()),
             Self::Timestamp(search) => Some(search.segment()),
             Self::ReadAhead { segment, .. } => Some(*segment),
-            Self::Invalidated(_) => None,
+            Self::Unstarted(_) | Self::Invalidated(_) => None,
         }
     }
 
-    /// Continues an invalidated search.
-    fn restart(&mut self, segments: &Segments) -> Next {
-        let Self::Invalidated(restarted) = self else { unreachable!("{self:?} is still valid") };
-        let Some(search) = restarted.take() else { return Next::SegmentDeleted };
-        *self = Self::Timestamp(search);
-        TimestampSearch::first_read(segments)
+    fn sought_offset(&self) -> Option<Offset> {
+        match self {
+            Self::Unstarted(offset) => Some(*offset),
+            Self::Offset(search) => Some(search.offset()),
+            _ => None,
+        }
     }
+
+    /// Starts from the log's current segments, because it was queued or has lost its segment.
+    fn restart(&mut self, segments: &Segments, cache: &PositionCache) -> Next {
+        if let Self::Invalidated(search) = self
+            && let Some(search) = search.take()
+        {
+            *self = Self::Timestamp(search);
+        }
+        if let Self::Timestamp(search) = self {
+            return restart_timestamp_search(search, segments);
+        }
+        let stored = segments[0].base..segments.written_end();
+        let Some(offset) = self.sought_offset().filter(|it| stored.contains(it)) else {
+            return Next::SegmentDeleted;
+        };
+        let at = segments.index_containing(offset);
+        if segments.is_empty_from(at) {
+            return Next::SegmentDeleted;
+        }
+        let search = OffsetSearch::new(segments, cache, at, offset);
+        let first_read = search.next_read(segments);
+        *self = Self::Offset(search);
+        first_read
+    }
+}
+
+fn restart_timestamp_search(search: &mut TimestampSearch, segments: &Segments) -> Next {
+    *search = search.restarted_at(segments[0].base);
+    TimestampSearch::first_read(segments)
 }

@@ -1,4 +1,4 @@
-//! Work that cannot start until a log is ready, and is then retried from the beginning.
+//! Work that cannot start until a log is ready, and is then retried.
 
 use base::{Map, Set, ShardId, Token};
 use commitlog::Ticket;
@@ -6,17 +6,18 @@ use protocol::ErrorCode;
 use shard_messages::{FetchParams, Fetched, Operation, PartitionKey, Reply};
 
 use super::PARKED_MAX;
+use super::lookups::Lookups;
 use crate::context::Context;
 use crate::mail::Requester;
 
 /// What a log has to finish first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Blocker {
     /// It is opening, truncating or paused.
     Loading,
     /// This offset lookup.
     Lookup(Ticket),
-    /// It cannot start another lookup now.
+    /// Any of its lookups.
     Busy,
     /// It has moved to another shard, and this home shard does not know that yet.
     Moved(ShardId),
@@ -24,7 +25,7 @@ pub(super) enum Blocker {
 
 #[derive(Debug)]
 pub(super) enum Retry {
-    Fetch(Requester, FetchParams),
+    Fetch(Requester, FetchParams, Lookups),
     Operations(Requester, Vec<(PartitionKey, Operation)>),
     /// The re-read of a fetch in the fetch purgatory.
     DelayedFetch(Token),
@@ -34,7 +35,7 @@ pub(super) enum Retry {
 
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    by_log: Map<Token, Vec<(Blocker, Retry)>>,
+    by_log: Map<Token, Map<Blocker, Vec<Retry>>>,
     len: usize,
 }
 
@@ -48,14 +49,16 @@ impl Deferred {
             return retry.reject(cx);
         }
         self.len += 1;
-        self.by_log.entry(on.0).or_default().push((on.1, retry));
+        self.by_log.entry(on.0).or_default().entry(on.1).or_default().push(retry);
     }
 
-    /// Takes the work whose blocker is gone, in arrival order.
-    pub(super) fn take(&mut self, log: Token, is_gone: impl Fn(Blocker) -> bool) -> Vec<Retry> {
+    /// Takes the work that waits for `gone`, in arrival order. `None` stands for every blocker.
+    pub(super) fn take(&mut self, log: Token, gone: Option<Blocker>) -> Vec<Retry> {
         let Some(waiting) = self.by_log.get_mut(&log) else { return Vec::new() };
-        let ready = waiting.extract_if(.., |(blocker, _)| is_gone(*blocker));
-        let ready: Vec<Retry> = ready.map(|(_, retry)| retry).collect();
+        let ready = match gone {
+            Some(blocker) => waiting.remove(&blocker).unwrap_or_default(),
+            None => waiting.drain().flat_map(|(_, retries)| retries).collect(),
+        };
         if waiting.is_empty() {
             self.by_log.remove(&log);
         }
@@ -64,17 +67,20 @@ impl Deferred {
     }
 
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, expired: &Set<Requester>) {
-        let is_expired = |(_, retry): &mut (Blocker, Retry)| match retry {
-            Retry::Fetch(requester, _) | Retry::Operations(requester, _) => {
+        let is_expired = |retry: &mut Retry| match retry {
+            Retry::Fetch(requester, ..) | Retry::Operations(requester, _) => {
                 expired.contains(requester)
             }
             Retry::DelayedFetch(_) | Retry::CoordinatorLoad => false,
         };
         self.by_log.retain(|_, waiting| {
-            for (_, retry) in waiting.extract_if(.., is_expired) {
-                self.len -= 1;
-                retry.reject(cx);
-            }
+            waiting.retain(|_, retries| {
+                for retry in retries.extract_if(.., is_expired) {
+                    self.len -= 1;
+                    retry.reject(cx);
+                }
+                !retries.is_empty()
+            });
             !waiting.is_empty()
         });
     }
@@ -85,7 +91,7 @@ impl Retry {
         // Consumers do not retry a fetch on REQUEST_TIMED_OUT.
         let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         match self {
-            Self::Fetch(requester, params) => {
+            Self::Fetch(requester, params, _) => {
                 let partitions = params.partitions.iter().map(|_| Fetched::rejected(error));
                 cx.reply(requester, Reply::Fetch(partitions.collect()));
             }
@@ -112,7 +118,7 @@ mod tests {
             let retry = Retry::Operations(requester(id), vec![(key(0), DescribeProducers.into())]);
             deferred.add(&mut shard.cx(), (log, blocker), retry);
         }
-        let ready = deferred.take(log, |blocker| blocker == Blocker::Busy);
+        let ready = deferred.take(log, Some(Blocker::Busy));
         assert!(matches!(ready[..], [Retry::Operations(from, _)] if from == requester(2)));
         deferred.expire(&mut shard.cx(), &Set::from_iter([requester(1)]));
         assert_eq!(shard.outputs(), [Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)]);

@@ -4,6 +4,7 @@ use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use io_api::SocketId;
 use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, Readiness, Request};
 
+use super::lookups::Lookups;
 use super::read::FetchData;
 use crate::context::Context;
 use crate::logs::LogTable;
@@ -27,6 +28,7 @@ struct DelayedFetch {
     delay: FetchDelay,
     params: FetchParams,
     logs: Vec<Token>,
+    lookups: Lookups,
     /// The home shard is notified once this much is available.
     needed: Readiness,
     is_woken: bool,
@@ -58,8 +60,17 @@ impl FetchPurgatory {
     ) {
         let bytes_min = if delay.is_shared { 0 } else { delay.bytes_min };
         let needed = Readiness::bytes(bytes_min).max(found.one_more());
-        let fetch =
-            DelayedFetch { home, delay, params, logs, needed, is_woken: false, timer: None };
+        let (params, lookups) = (FetchParams { is_reread: true, ..params }, Lookups::default());
+        let fetch = DelayedFetch {
+            home,
+            delay,
+            params,
+            logs,
+            lookups,
+            needed,
+            is_woken: false,
+            timer: None,
+        };
         let Ok(token) = self.fetches.insert(fetch) else { return };
         let fetch = self.fetches.get_mut(token).expect("it was just inserted");
         fetch.timer = Some(self.deadlines.set(delay.until, token));
@@ -103,7 +114,12 @@ impl FetchPurgatory {
     pub(super) fn complete_woken(
         &mut self,
         cx: &mut Context<'_>,
-        mut read: impl FnMut(&mut Context<'_>, (Token, ShardId), &FetchParams) -> Option<FetchData>,
+        mut read: impl FnMut(
+            &mut Context<'_>,
+            (Token, ShardId),
+            &FetchParams,
+            &mut Lookups,
+        ) -> Option<FetchData>,
     ) {
         let mut by_home: Map<ShardId, Vec<PartitionUpdate>> = Map::default();
         for index in 0..self.woken.len() {
@@ -112,7 +128,7 @@ impl FetchPurgatory {
             fetch.is_woken = false;
             cx.mail.charge_work(fetch.home, fetch.logs.len());
             if let Some(FetchData { partitions, readiness }) =
-                read(cx, (token, fetch.home), &fetch.params)
+                read(cx, (token, fetch.home), &fetch.params, &mut fetch.lookups)
                 && readiness >= fetch.needed
             {
                 let update = PartitionUpdate { request: fetch.delay.request, partitions };
@@ -173,7 +189,7 @@ mod tests {
         let (mut shard, mut reads) = (TestShard::new(), 0);
         purgatory.wake_log(LOG);
         purgatory.wake_log(LOG);
-        purgatory.complete_woken(&mut shard.cx(), |_, _, _| {
+        purgatory.complete_woken(&mut shard.cx(), |_, _, _, _| {
             reads += 1;
             Some(FetchData { partitions: Vec::new(), readiness: Readiness::bytes(bytes) })
         });

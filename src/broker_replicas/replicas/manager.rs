@@ -34,6 +34,7 @@ use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
 use super::isr::IsrChanges;
 use super::log_reports;
+use super::lookups::Lookups;
 use super::operations::{Operations, Slice, delete_records};
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
@@ -117,7 +118,7 @@ impl ReplicaManager {
     pub fn handle_request(&mut self, cx: &mut Context<'_>, from: Requester, body: Request) {
         match body {
             Request::Append(request) => self.append(cx, from, request),
-            Request::Fetch(params) => self.fetch(cx, from, params),
+            Request::Fetch(params) => self.fetch(cx, from, params, Lookups::default()),
             Request::Session(fetch) => {
                 let id = self.subscriptions.update(cx, &mut self.partitions, from, fetch);
                 self.serve_session(cx, id);
@@ -201,11 +202,13 @@ impl ReplicaManager {
         self.storage.flush(cx);
         let logs = self.storage.logs_mut();
         if self.fetches.has_woken() {
-            self.fetches.complete_woken(cx, |cx, (fetch, home), params| {
+            self.fetches.complete_woken(cx, |cx, (fetch, home), params, lookups| {
                 let moved =
                     self.diversion.blocks_fetch(home, params.partitions.iter().map(|it| it.key));
-                let read =
-                    moved.map_or_else(|| self.reader.read(cx, logs, &self.partitions, params), Err);
+                let read = moved.map_or_else(
+                    || self.reader.read(cx, logs, &self.partitions, params, lookups),
+                    Err,
+                );
                 read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
             });
         }
@@ -340,13 +343,19 @@ impl ReplicaManager {
     }
 
     #[inline(never)]
-    fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
+    fn fetch(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Requester,
+        mut params: FetchParams,
+        mut lookups: Lookups,
+    ) {
         let keys = params.partitions.iter().map(|part| part.key);
         let moved = self.diversion.blocks_fetch(from.shard, keys.clone());
         if let Some(on) =
             moved.or_else(|| self.first_blocking_fetch(keys, params.mode.follower.is_some()))
         {
-            return self.deferred.add(cx, on, Retry::Fetch(from, params));
+            return self.deferred.add(cx, on, Retry::Fetch(from, params, lookups));
         }
         cx.mail.charge_work(from.shard, params.partitions.len());
         if let Some(delay) = params.delay {
@@ -357,9 +366,10 @@ impl ReplicaManager {
         {
             self.record_progress(cx, follower, &params.partitions);
         }
-        let data = match self.reader.read(cx, self.storage.logs_mut(), &self.partitions, &params) {
+        let logs = self.storage.logs_mut();
+        let data = match self.reader.read(cx, logs, &self.partitions, &params, &mut lookups) {
             Ok(data) => data,
-            Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
+            Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params, lookups)),
         };
         cx.reply(from, Reply::Fetch(data.partitions));
         if let Some(delay) = params.delay.filter(|delay| !data.readiness.reaches(delay.bytes_min)) {
@@ -455,13 +465,14 @@ impl ReplicaManager {
         self.first_loading(keys.filter(|key| !(is_follower && is_opening(*key))))
     }
 
-    fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {
-        for id in self.subscriptions.unblock(token, &is_gone) {
+    /// Retries the work that has waited for `gone`. `None` stands for every blocker.
+    fn retry(&mut self, cx: &mut Context<'_>, token: Token, gone: Option<Blocker>) {
+        for id in self.subscriptions.unblock(token, gone) {
             self.serve_session(cx, id);
         }
-        for retry in self.deferred.take(token, is_gone) {
+        for retry in self.deferred.take(token, gone) {
             match retry {
-                Retry::Fetch(from, params) => self.fetch(cx, from, params),
+                Retry::Fetch(from, params, lookups) => self.fetch(cx, from, params, lookups),
                 Retry::Operations(from, operations) => self.execute(cx, from, operations),
                 Retry::DelayedFetch(fetch) => self.fetches.wake(fetch),
                 Retry::CoordinatorLoad => self.feed.publish(token, PartitionEvent::Ready),
@@ -551,14 +562,17 @@ impl ReplicaManager {
             }
             LogUpdate::OpenDelayed => {
                 self.reject_queued(cx, token);
-                self.retry(cx, token, |_| true);
+                self.retry(cx, token, None);
             }
             LogUpdate::RolledBack(from) => self.on_rolled_back(cx, token, from),
             LogUpdate::Located(ticket) => {
-                self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
-                self.retry(cx, token, |it| it == Blocker::Busy);
+                self.retry(cx, token, Some(Blocker::Lookup(ticket)));
+                self.retry(cx, token, Some(Blocker::Busy));
             }
-            LogUpdate::Searched(ticket, result) => self.on_searched(cx, (token, ticket), result),
+            LogUpdate::Searched(ticket, result) => {
+                self.operations.start_queued_searches(cx, logs, token);
+                self.on_searched(cx, (token, ticket), result);
+            }
             LogUpdate::Truncated => {
                 partition.reset_epoch_start(&logs[token]);
                 self.followers.on_truncated(cx.now, logs, partition, token);
@@ -630,7 +644,7 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         self.feed.update(token, &logs[token], &self.partitions[token]);
         self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
-        self.retry(cx, token, |_| true);
+        self.retry(cx, token, None);
     }
 
     /// Records the leader epoch in the log. Returns false unless this broker can lead now.
@@ -664,7 +678,7 @@ impl ReplicaManager {
         self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);
         self.abandon_reads(cx, token, search_error);
-        self.retry(cx, token, |_| true);
+        self.retry(cx, token, None);
         self.followers.forget(token);
         if !self.logs().is_current(token) {
             self.census.on_removed(&mut self.partitions[token]);

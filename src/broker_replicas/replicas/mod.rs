@@ -18,6 +18,7 @@ mod follower_logs;
 mod guards;
 mod isr;
 mod log_reports;
+mod lookups;
 mod manager;
 mod markers;
 mod operation_purgatory;

@@ -51,6 +51,8 @@ pub(super) struct Operations {
     arrivals: usize,
     /// Running timestamp searches.
     searches: Map<(Token, Ticket), (Slot, ListOffset)>,
+    /// Those that wait until one of their log's has ended. The request memory limits them.
+    queued_searches: Map<Token, VecDeque<(Slot, ListOffset)>>,
     /// Deletions that wait until the low watermark reaches an offset.
     deletions: Map<Token, Vec<(Slot, Offset)>>,
 }
@@ -146,7 +148,9 @@ impl Operations {
 
     /// Whether a search or a deletion waits for the log.
     pub(super) fn waits_for(&self, log: Token) -> bool {
-        self.deletions.contains_key(&log) || self.searches.keys().any(|(it, _)| *it == log)
+        self.deletions.contains_key(&log)
+            || self.queued_searches.contains_key(&log)
+            || self.searches.keys().any(|(it, _)| *it == log)
     }
 
     pub(super) fn contains(&self, slot: Slot) -> bool {
@@ -162,6 +166,10 @@ impl Operations {
         self.backlog
             .retain(|(request, _)| self.purgatory.contains(Slot { request: *request, index: 0 }));
         self.searches.retain(|_, (slot, _)| self.purgatory.contains(*slot));
+        self.queued_searches.retain(|_, queue| {
+            queue.retain(|(slot, _)| self.purgatory.contains(*slot));
+            !queue.is_empty()
+        });
         self.deletions.retain(|_, waiting| {
             waiting.retain(|(slot, _)| self.purgatory.contains(*slot));
             !waiting.is_empty()
@@ -256,6 +264,35 @@ impl Operations {
         for (_, (slot, _)) in self.searches.extract_if(|(log, _), _| *log == token) {
             self.purgatory.complete(cx, slot, Err(error));
         }
+        for (slot, _) in self.queued_searches.remove(&token).unwrap_or_default() {
+            self.purgatory.complete(cx, slot, Err(error));
+        }
+    }
+
+    /// Starts as many of the log's queued searches as it takes. Call it whenever one has ended.
+    pub(super) fn start_queued_searches(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        token: Token,
+    ) {
+        let Some(mut queue) = self.queued_searches.remove(&token) else { return };
+        while !logs[token].has_too_many_searches()
+            && let Some((slot, query)) = queue.pop_front()
+        {
+            let ticket = logs.run(cx, token, |log, _, effects, _| match query.timestamp {
+                MAX_TIMESTAMP => log.find_max_timestamp(effects),
+                timestamp => log.find_timestamp(timestamp, effects),
+            });
+            match ticket {
+                Some(ticket) => _ = self.searches.insert((token, ticket), (slot, query)),
+                // The log lacks segments or is closing, so another replica must answer.
+                None => self.purgatory.complete(cx, slot, Err(ErrorCode::LEADER_NOT_AVAILABLE)),
+            }
+        }
+        if !queue.is_empty() {
+            self.queued_searches.insert(token, queue);
+        }
     }
 
     fn list_offset(
@@ -284,12 +321,8 @@ impl Operations {
             LATEST_TIERED => with_epoch(log.latest_tiered_offset()),
             EARLIEST_PENDING_UPLOAD => with_epoch(earliest_pending_upload(log)),
             MAX_TIMESTAMP | 0.. => {
-                let ticket = logs.run(cx, token, |log, _, effects, _| match query.timestamp {
-                    MAX_TIMESTAMP => log.find_max_timestamp(effects),
-                    timestamp => log.find_timestamp(timestamp, effects),
-                });
-                let ticket = ticket.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-                self.searches.insert((token, ticket), (slot, query));
+                self.queued_searches.entry(token).or_default().push_back((slot, query));
+                self.start_queued_searches(cx, logs, token);
                 return Ok(None);
             }
             _ => return Err(ErrorCode::UNSUPPORTED_VERSION),

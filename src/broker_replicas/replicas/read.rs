@@ -11,6 +11,7 @@ use shard_messages::{
 use tiering::read::{FailureKind, Read as RemoteRead};
 
 use super::deferred::Blocker;
+use super::lookups::Lookups;
 use super::partition::Partition;
 use super::partitions::Partitions;
 use super::remote::{RemoteReads, error_code};
@@ -43,26 +44,40 @@ impl Reader {
         self.throttle.set_quota(now, quota);
     }
 
-    /// Reads the partitions in request order, up to the byte limit. If a log must look up an offset
-    /// first, the whole read is repeated later: it only plans file slices, so that is cheap.
+    /// Reads the partitions in request order, up to the byte limit. If logs must look up offsets
+    /// first, it returns the last of them, and must be repeated with the same `lookups`.
     pub(super) fn read(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &Partitions,
         params: &FetchParams,
+        lookups: &mut Lookups,
     ) -> Result<FetchData, (Token, Blocker)> {
         let mode = &params.mode;
         let mut budget = mode.bytes_max;
         let mut results = Vec::with_capacity(params.partitions.len());
-        let mut readiness = Readiness::NONE;
+        let (mut readiness, mut blocker) = (Readiness::NONE, None);
         for part in &params.partitions {
             let fetched = results.push_mut(Fetched::empty());
             let token = logs.find(part.key);
-            self.read_partition(cx, logs, partitions, mode, part, token, budget, fetched)?;
+            if let Err(on) =
+                self.read_partition(cx, logs, partitions, mode, part, token, budget, fetched)
+            {
+                lookups.keep(logs, on);
+                (blocker, budget) = (Some(on), budget.saturating_sub(part.bytes_max));
+                continue;
+            }
+            if fetched.error == ErrorCode::NOT_LEADER_OR_FOLLOWER && is_deleted(cx, params, part) {
+                fetched.error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+            }
             readiness += fetched.readiness;
             budget = budget.saturating_sub(fetched.bytes);
         }
+        if let Some(on) = blocker {
+            return Err(on);
+        }
+        lookups.release();
         Ok(FetchData { partitions: results, readiness })
     }
 
@@ -97,6 +112,11 @@ impl Reader {
         let Some(follower) = mode.follower else {
             let request = request(log.readable_end(mode.read_committed));
             return match read_records(cx, logs, token, request, mode.read_committed, fetched)? {
+                // Waiting for `fetch.min.bytes` would only let this partition fall behind.
+                Ok(()) if fetched.bytes > 0 && fetched.readiness.reaches(request.bytes_max) => {
+                    fetched.readiness = Readiness::IMMEDIATE;
+                    Ok(())
+                }
                 Ok(()) => Ok(()),
                 Err(error) => {
                     self.read_remote(cx, logs, (token, error), (mode, part), budget, fetched)
@@ -197,6 +217,13 @@ fn read_request(
     // The first batch of a response is returned however large it is.
     let at_least_one = budget == mode.bytes_max;
     ReadRequest { offset: part.offset, up_to, bytes_max: part.bytes_max.min(budget), at_least_one }
+}
+
+/// Whether the topic was deleted while a consumer waited. At the first read, this shard may merely
+/// not know the topic yet.
+#[cold]
+fn is_deleted(cx: &Context<'_>, params: &FetchParams, part: &FetchPartition) -> bool {
+    params.is_reread && params.mode.follower.is_none() && cx.topic_name(part.key.topic).is_none()
 }
 
 #[inline]
@@ -399,7 +426,8 @@ mod tests {
         let mut params = fetch_params(3);
         params.mode.bytes_max = 1;
         let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
-        let data = Reader::new(cx.setup).read(cx, logs, &partitions, &params).unwrap();
+        let lookups = &mut Lookups::default();
+        let data = Reader::new(cx.setup).read(cx, logs, &partitions, &params, lookups).unwrap();
         let found: Vec<_> = data.partitions.iter().map(|it| (it.error, it.bytes > 0)).collect();
         let unknown = (ErrorCode::NOT_LEADER_OR_FOLLOWER, false);
         assert_eq!(found, [(ErrorCode::NONE, true), (ErrorCode::NONE, false), unknown]);

@@ -11,6 +11,7 @@ use shard_messages::{
 };
 
 use super::deferred::Blocker;
+use super::lookups::Lookups;
 use super::partitions::Partitions;
 use super::read::Reader;
 use crate::context::Context;
@@ -57,6 +58,7 @@ struct Subscription {
     entries: RecentMap<SessionSlot, Entry>,
     /// May also list removed partitions.
     active: Vec<Slot>,
+    lookups: Lookups,
     state: State,
     is_woken: bool,
     /// Whether the latest request stays open after a response.
@@ -277,13 +279,9 @@ impl Subscriptions {
         self.blocked.len()
     }
 
-    /// Takes the subscriptions whose blocker is gone.
-    pub(super) fn unblock(
-        &mut self,
-        log: Token,
-        is_gone: impl Fn(Blocker) -> bool,
-    ) -> Vec<SubscriptionId> {
-        let ready = self.blocked.remove_if(|_, on| on.0 == log && is_gone(on.1));
+    /// Takes the subscriptions that wait for `gone`. `None` stands for every blocker.
+    pub(super) fn unblock(&mut self, log: Token, gone: Option<Blocker>) -> Vec<SubscriptionId> {
+        let ready = self.blocked.remove_if(|_, on| on.0 == log && gone.is_none_or(|it| it == on.1));
         ready.map(|(id, _)| id).collect()
     }
 
@@ -389,32 +387,28 @@ impl Subscriptions {
         results.reserve(subscription.active.len());
         let mut is_quiet = true;
         let (mut budget, mut readiness) = (subscription.mode.bytes_max, Readiness::NONE);
-        let mut kept = 0;
+        let (mut kept, mut blocker) = (0, None);
         for index in 0..subscription.active.len() {
             let mut slot = subscription.active[index];
             let Some(entry) = subscription.entries.marked_mut(&mut slot) else { continue };
             let part = &entry.partition.part;
             let log = logs.find(part.key);
             let (_, fetched) = results.push_mut((slot.key, Fetched::empty()));
-            if let Err(on) = reader.read_partition(
-                cx,
-                logs,
-                partitions,
-                &subscription.mode,
-                part,
-                log,
-                budget,
-                fetched,
-            ) {
-                subscription.active.drain(kept..index);
-                return self.block(id, on);
+            let mode = &subscription.mode;
+            subscription.active[kept] = slot;
+            if let Err(on) =
+                reader.read_partition(cx, logs, partitions, mode, part, log, budget, fetched)
+            {
+                subscription.lookups.keep(logs, on);
+                (blocker, budget) = (Some(on), budget.saturating_sub(part.bytes_max));
+                kept += 1;
+                continue;
             }
             entry.watch(&mut self.watchers, Watcher { id, index: subscription.index, slot }, log);
             let status = entry.status(logs, partitions, &subscription.mode, fetched);
             entry.is_active = status != Status::Idle;
             entry.unreported_offsets =
                 if status == Status::Unsent { fetched.offsets() } else { None };
-            subscription.active[kept] = slot;
             kept += usize::from(entry.is_active);
             is_quiet &= status != Status::Pending;
             budget = budget.saturating_sub(fetched.bytes);
@@ -425,6 +419,10 @@ impl Subscriptions {
             }
         }
         subscription.active.truncate(kept);
+        if let Some(on) = blocker {
+            return self.block(id, on);
+        }
+        subscription.lookups.release();
         if results.is_empty() {
             cx.mail.spares.session_results.recycle(std::mem::take(&mut results));
         }
@@ -470,6 +468,7 @@ impl Subscription {
             mode,
             entries: RecentMap::default(),
             active: Vec::new(),
+            lookups: Lookups::default(),
             state: State::Reported,
             is_woken: false,
             stays_open: false,

@@ -22,8 +22,10 @@ impl Log {
         self.cache_allowance.shrink_to(self.cache_bytes());
     }
 
-    /// Closes the files of old segments that are not being read, and frees their references.
+    /// Closes the files of old segments that are not being read, and frees their references and the
+    /// results of old lookups.
     pub fn release_old_files(&mut self) {
+        self.searcher.release_unused(self.segments.tuning());
         // During a swap or a rename, only its reference knows the path of a file.
         if self.lifecycle.is_idle() && self.cleaner.is_idle() {
             self.segments.release_old_logs(self.sealer.sealed_end(&self.segments));

@@ -216,7 +216,7 @@ impl Log {
             }
             let due = now.mono + self.config.file_delete_delay;
             self.deleter.delete_oldest(&mut self.segments, due, out);
-            self.searcher.clear_cache();
+            self.searcher.forget_below(self.segments[0].base);
             self.aborted.truncate_from_start(self.segments[0].base);
             self.integrity.retain(&self.segments);
             self.remove_checkpoints_up_to(self.segments[0].base, out);

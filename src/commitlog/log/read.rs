@@ -10,7 +10,7 @@ use crate::aborted::AbortedTransaction;
 use crate::lifecycle::LogState;
 use crate::producers::{EarlierBatch, ProducerError, ProducerState};
 use crate::reader::{Read, ReadPlan, ReadRequest, Reader};
-use crate::searcher::ReadError;
+use crate::searcher::{LookupPin, ReadError};
 use crate::step::{LogEffects, LogEvent, Ticket};
 
 /// A `read_committed` read covers at most one abort marker per this many bytes. An aborted
@@ -142,6 +142,16 @@ impl Log {
         })
     }
 
+    /// Keeps the result of a lookup that has not ended yet, until the pin is dropped.
+    pub fn pin_lookup(&self, ticket: Ticket) -> Option<LookupPin> {
+        self.searcher.pin(ticket)
+    }
+
+    /// Whether a further search by timestamp has to wait for the event of a running one.
+    pub fn has_too_many_searches(&self) -> bool {
+        self.searcher.has_too_many_timestamp_searches(self.segments.tuning())
+    }
+
     /// Whether slices of this file can still be read.
     pub fn has_file(&self, file: &FileRef) -> bool {
         self.segments.iter().rev().any(|segment| segment.used_log() == Some(file))
@@ -177,6 +187,7 @@ impl Log {
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> Handled {
+        let result = if self.searcher.ignores_read(token) { Ok(Bytes::new()) } else { result };
         let base =
             self.searcher.segment_of(token).filter(|it| self.segments.index_of(*it).is_some());
         let mut is_abandoned = self.lifecycle.is_deleted();

@@ -77,6 +77,10 @@ impl TimestampSearch {
         Next::Read { file: segments.log_of(&segments[0]), position: 0, length: 1 }
     }
 
+    pub(super) fn is_starting(&self) -> bool {
+        matches!(self.stage, Stage::Starting)
+    }
+
     pub(super) fn segment(&self) -> Offset {
         self.segment
     }

@@ -46,3 +46,12 @@ fn recovery_rewrites_a_range_that_only_the_page_cache_has_once() {
     assert_eq!([rewritten.log.state(), failed.log.state()], [LogState::Open, LogState::Failed]);
     assert!(failed.disk.batches() == fixture().batches());
 }
+
+#[test]
+fn a_search_by_timestamp_does_not_need_the_file_of_an_empty_log() {
+    let mut bench = Bench::create(LogConfig::default());
+    bench.disk.files.remove(&Bench::path("00000000000000000000.log"));
+    let ticket = bench.log.find_timestamp(0, &mut bench.out).expect("the log is open");
+    bench.run();
+    assert_eq!(bench.events.last(), Some(&LogEvent::TimestampFound { ticket, found: None }));
+}

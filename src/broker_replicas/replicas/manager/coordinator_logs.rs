@@ -82,8 +82,8 @@ impl CoordinatorLogs<'_> {
         let blocker = match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
             Ok(Read::Plan(plan)) if plan.bytes == 0 => return LoadRead::Parts(Vec::new()),
             Ok(Read::Plan(plan)) => return LoadRead::Parts(plan.parts),
-            Ok(Read::Locating(ticket)) => Blocker::Lookup(ticket),
-            Ok(Read::Busy) => Blocker::Busy,
+            // Each retry renews the results that it has found, so it needs no pins.
+            Ok(Read::Locating(_) | Read::Busy) => Blocker::Busy,
             Err(error) => return LoadRead::Failed(format!("{error:?}")),
         };
         self.0.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);

@@ -131,7 +131,7 @@ impl ReplicaManager {
         let log = self.storage.release(token);
         send(cx, MovingReplica { log, partition, guards, rejections });
         held.into_iter().for_each(|batch| self.forward_append(cx, batch));
-        self.retry(cx, token, |_| true);
+        self.retry(cx, token, None);
     }
 
     /// Whether the partition has left this shard, although the placement may not show that yet.
@@ -211,7 +211,7 @@ impl ReplicaManager {
         self.append_held(cx, held);
         if let Some(log) = self.diversion.departed_log().filter(|_| self.diversion.is_forwarding())
         {
-            self.retry(cx, log, |it| it == Blocker::Moved(home));
+            self.retry(cx, log, Some(Blocker::Moved(home)));
         }
         if is_last {
             let held = self.diversion.end();

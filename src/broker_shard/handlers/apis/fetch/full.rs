@@ -136,10 +136,9 @@ impl Continuation for FullFetch {
     }
 
     fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        let bytes_min = std::mem::take(&mut self.wait.bytes_min);
-        // Read again: owners send no update for less than `min_bytes`, and a follower needs the
-        // high watermark and log start offset even without records.
-        if self.awaited.is_empty() && (bytes_min > 1 || self.mode.follower.is_some()) {
+        self.wait.bytes_min = 0;
+        // Read again, because owners send no update for less than `min_bytes` or for new offsets.
+        if self.awaited.is_empty() {
             return self.send(exchange, |_| true);
         }
         self.complete_or_wait(exchange);
