@@ -4,6 +4,7 @@
 //! *pool*. A typical group has one of each, so the work grows with members plus partitions.
 
 mod pool;
+mod spread;
 #[cfg(test)]
 mod tests;
 mod uniform;
@@ -17,6 +18,7 @@ use protocol::Str;
 
 pub(crate) use self::pool::Partition;
 use self::pool::Pool;
+use self::spread::Spreader;
 use self::uniform::Balancer;
 
 /// Sorted, distinct topic names.
@@ -29,7 +31,7 @@ pub(crate) const ASSIGNMENT_SLICE: Tunable = Tunable::new("assignment", 8, SLICE
 /// A value of `group.consumer.assignors`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Balances the number of partitions and moves as few as possible.
+    /// Balances the number of partitions, in all and of each topic, with few moves.
     Uniform,
     /// Gives each subscriber a contiguous range of each topic, which co-partitions topics.
     Range,
@@ -63,9 +65,10 @@ pub(crate) struct Subscriber {
 struct Topic {
     id: TopicId,
     classes: Vec<usize>,
+    /// The index at which its pool was formed.
     pool: usize,
-    /// For each partition, whether it stays with a member for now.
-    is_kept: Vec<bool>,
+    /// For each partition, the member that has had it and may keep it.
+    keepers: Vec<Option<usize>>,
 }
 
 /// The stages in order, each with the index of its next item.
@@ -77,6 +80,10 @@ enum Stage {
     Distribute { topic: usize },
     Balance,
     Collect,
+    Count { member: usize },
+    Spread,
+    TakeBack { member: usize },
+    Deal { topic: usize },
     Compare { member: usize },
     Done,
 }
@@ -95,6 +102,7 @@ pub(crate) struct Computation {
     pools: Vec<Pool>,
     pool_index: SortedMap<Vec<usize>, usize>,
     balancer: Balancer,
+    spreader: Spreader,
     results: Vec<Vec<Partition>>,
     changed: Vec<(Str, Arc<[Partition]>)>,
 }
@@ -122,6 +130,7 @@ impl Computation {
             pools: Vec::new(),
             pool_index: SortedMap::new(),
             balancer: Balancer::new(members.len()),
+            spreader: Spreader::default(),
             results: vec![Vec::new(); members.len()],
             changed: Vec::new(),
             members,
@@ -172,7 +181,16 @@ impl Computation {
             },
             Stage::Collect => {
                 let Some(pool) = self.pools.last_mut() else {
-                    return (Stage::Compare { member: 0 }, 0);
+                    // A single topic is spread by its total.
+                    let spreads = is_sticky && self.topics.len() > 1;
+                    return (
+                        if spreads {
+                            Stage::Count { member: 0 }
+                        } else {
+                            Stage::Compare { member: 0 }
+                        },
+                        0,
+                    );
                 };
                 match pool.held.pop_last() {
                     Some((member, partitions)) => self.results[member].extend(partitions),
@@ -180,10 +198,46 @@ impl Computation {
                 }
                 (Stage::Collect, 1)
             }
+            Stage::Count { .. } | Stage::Spread | Stage::TakeBack { .. } | Stage::Deal { .. } => {
+                self.spread()
+            }
             Stage::Compare { member } if member < self.members.len() => {
                 (Stage::Compare { member: member + 1 }, self.compare(member))
             }
             Stage::Compare { .. } | Stage::Done => (Stage::Done, 0),
+        }
+    }
+
+    /// [`Self::step`] for the stages that spread each topic.
+    fn spread(&mut self) -> (Stage, usize) {
+        match self.stage {
+            Stage::Count { member } if member < self.members.len() => {
+                for (id, _) in &self.results[member] {
+                    let topic = self.topic_index[id];
+                    self.spreader.count((self.topics[topic].pool, topic), member);
+                }
+                (Stage::Count { member: member + 1 }, self.results[member].len())
+            }
+            Stage::Count { .. } | Stage::Spread => match self.spreader.step(&self.topics) {
+                Some(cost) => (Stage::Spread, cost),
+                None => (Stage::TakeBack { member: 0 }, 0),
+            },
+            Stage::TakeBack { member } if member < self.members.len() => {
+                let cost = self.results[member].len() / 2;
+                self.results[member]
+                    .retain(|(id, _)| !self.spreader.has_changed(self.topic_index[id]));
+                (Stage::TakeBack { member: member + 1 }, cost)
+            }
+            Stage::TakeBack { .. } => (Stage::Deal { topic: 0 }, 0),
+            Stage::Deal { topic } if topic < self.topics.len() => {
+                let next = Stage::Deal { topic: topic + 1 };
+                if !self.spreader.has_changed(topic) {
+                    return (next, 0);
+                }
+                self.spreader.deal(topic, &self.topics[topic], &mut self.results);
+                (next, self.topics[topic].keepers.len())
+            }
+            _ => (Stage::Compare { member: 0 }, 0),
         }
     }
 
@@ -194,8 +248,8 @@ impl Computation {
         };
         if let Some(topic) = self.image.topic_by_name(name) {
             let index = *self.topic_index.entry(topic.id).or_insert_with(|| {
-                let is_kept = vec![false; topic.partitions.len()];
-                self.topics.push(Topic { id: topic.id, classes: Vec::new(), pool: 0, is_kept });
+                let keepers = vec![None; topic.partitions.len()];
+                self.topics.push(Topic { id: topic.id, classes: Vec::new(), pool: 0, keepers });
                 self.topics.len() - 1
             });
             let classes = &mut self.topics[index].classes;
@@ -212,7 +266,8 @@ impl Computation {
         let entry = self.pool_index.entry(std::mem::take(&mut topic.classes));
         topic.pool = *entry.or_insert_with_key(|classes| {
             let subscribes = |it: &usize| classes.binary_search(&self.members[*it].class).is_ok();
-            let subscribers = (0..self.members.len()).filter(subscribes).collect();
+            let subscribers = Vec::from_iter((0..self.members.len()).filter(subscribes));
+            self.spreader.add_pool(subscribers.clone());
             self.pools.push(Pool { subscribers, ..Pool::default() });
             cost += self.members.len() / 8;
             self.pools.len() - 1
@@ -229,11 +284,11 @@ impl Computation {
             let Some(topic) = self.topic_index.get(&id) else { continue };
             let topic = &mut self.topics[*topic];
             let pool = &mut self.pools[topic.pool];
-            let is_kept = usize::try_from(index).ok().and_then(|it| topic.is_kept.get_mut(it));
-            if let Some(is_kept @ false) = is_kept
+            let keeper = usize::try_from(index).ok().and_then(|it| topic.keepers.get_mut(it));
+            if let Some(keeper @ None) = keeper
                 && pool.subscribers.binary_search(&member).is_ok()
             {
-                *is_kept = true;
+                *keeper = Some(member);
                 self.balancer.give(pool, member, (id, index));
             }
         }
@@ -241,14 +296,14 @@ impl Computation {
     }
 
     fn distribute(&mut self, topic: usize) -> usize {
-        let Topic { id, pool, is_kept, .. } = &self.topics[topic];
+        let Topic { id, pool, keepers, .. } = &self.topics[topic];
         let pool = &mut self.pools[*pool];
-        let free = (0..).zip(is_kept).filter(|(_, is_kept)| !**is_kept);
+        let free = (0..).zip(keepers).filter(|(_, keeper)| keeper.is_none());
         pool.free.extend(free.map(|(index, _)| (*id, index)));
         if self.assignor == Assignor::Range {
             pool.split_into_ranges();
         }
-        is_kept.len()
+        keepers.len()
     }
 
     fn compare(&mut self, member: usize) -> usize {

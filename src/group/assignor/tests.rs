@@ -102,3 +102,27 @@ fn a_large_group_is_assigned_in_slices_and_a_join_moves_only_its_share() {
         assert_eq!(before.iter().zip(&after).filter(|(old, new)| old != new).count(), 9);
     }
 }
+
+#[test]
+fn each_topic_is_spread_while_members_join_and_leave() {
+    let sizes = [&[48, 24, 7][..], &[1; 23]].concat();
+    let (image, topics) = (image(&sizes), String::from_iter('a'..='z'));
+    let (mut targets, mut moves, mut needed) = (Targets::new(), 0, 0);
+    for count in [1, 2, 3, 4, 7, 6, 5, 2, 3, 30, 29] {
+        let before = targets.clone();
+        targets = assign(Assignor::Uniform, &image, &vec![&*topics; count], &before).0;
+        for target in &targets {
+            assert!((102 / count..=102_usize.div_ceil(count)).contains(&target.len()));
+            for (letter, size) in (b'a'..).zip(sizes.iter().map(|it| *it as usize)) {
+                let held = target.iter().filter(|(topic, _)| topic.0[0] == letter).count();
+                assert!(held <= size.div_ceil(count).max(5 * size / (4 * count)), "{count}");
+            }
+        }
+        for (index, target) in targets.iter().enumerate() {
+            let old = before.get(index).map_or(&[][..], |it| it);
+            moves += target.iter().filter(|it| !old.contains(it)).count();
+            needed += target.len().saturating_sub(old.len());
+        }
+    }
+    assert!(10 * moves <= 11 * needed, "{moves} moves, where the totals need {needed}");
+}
