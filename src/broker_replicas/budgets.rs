@@ -36,6 +36,9 @@ const WINDOW_BYTES_MAX: usize = 4 * ((1 << records::ZSTD_WINDOW_LOG_MAX) + (1 <<
 /// The memory for requests that wait for other members is half of the request memory, or this.
 const REBALANCE_BYTES_MIN: usize = 256 << 20;
 
+/// Fetches that wait for records may have this fraction of the machine's memory.
+const LONG_POLL_DIVISOR: usize = 8;
+
 /// What the budgets of a node are derived from.
 #[derive(Clone, Copy, Debug)]
 pub struct Resources<'a> {
@@ -46,6 +49,8 @@ pub struct Resources<'a> {
     pub data_cores: usize,
     /// The memory for requests and responses on the broker's listeners.
     pub memory_bytes: usize,
+    /// The memory of the machine, or the limit of its cgroup.
+    pub host_memory_bytes: usize,
     pub log_directories: usize,
     /// The limit on dirty bytes per log directory.
     pub dirty_bytes_max: u64,
@@ -64,6 +69,8 @@ pub struct Budgets {
     pub kafka_followers: KafkaFollowers,
     /// The memory for requests and responses.
     pub requests: RequestMemory,
+    /// The memory for fetches that wait for records.
+    pub long_polls: SharedMemory,
     /// The memory for JoinGroup and SyncGroup requests at their coordinators.
     pub rebalances: SharedMemory,
     /// The memory for the large decompression windows of validations and searches.
@@ -130,6 +137,7 @@ impl Budgets {
             copy_rooms: (0..resources.log_directories).map(|_| CopyRoom::default()).collect(),
             kafka_followers: KafkaFollowers::default(),
             requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
+            long_polls: SharedMemory::new(resources.host_memory_bytes / LONG_POLL_DIVISOR),
             rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
             spare_cores: SpareCores::new(
                 resources.data_shards,

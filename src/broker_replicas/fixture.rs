@@ -189,6 +189,7 @@ fn setup(settings: &str) -> Setup {
         data_shards: 2,
         data_cores: 2,
         memory_bytes: 256 << 20,
+        host_memory_bytes: 1 << 30,
         log_directories: 2,
         dirty_bytes_max: 256 << 20,
     });

@@ -36,7 +36,7 @@ const SMALL_REQUEST_BYTES_MAX: usize = 64 << 10;
 pub(crate) enum Tier {
     /// Small, and alone on its connection.
     Light,
-    /// Large or pipelined.
+    /// Large, pipelined, or a listing of all topics.
     Bulk,
     /// Arrives slowly, or takes much of the budget.
     Slow,

@@ -1,6 +1,8 @@
 //! Traffic classes: requests that wait for the same thing share a part of the memory budget.
 #![deny(clippy::indexing_slicing)]
 
+use protocol::ApiKey;
+
 /// How much of a frame classification needs: the header, with the start of the client id.
 pub(crate) const HEADER_PREFIX_BYTES: usize = 48;
 /// Where the client id starts in every request header, behind its length.
@@ -74,6 +76,21 @@ pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     is_node_client_id(role, rest.get(..length).unwrap_or(rest))
 }
 
+/// Whether a whole frame is a Metadata request for all topics, whose response can have megabytes.
+pub(crate) fn lists_all_topics(frame: &[u8]) -> bool {
+    let Some((head, rest)) = frame.split_first_chunk::<CLIENT_ID_POSITION>() else { return false };
+    let [key, version, id_length] =
+        [[head[0], head[1]], [head[2], head[3]], [head[8], head[9]]].map(i16::from_be_bytes);
+    let all_topics: &[u8] = match version {
+        0 => &[0; 4],
+        _ if !ApiKey::Metadata.is_flexible(version) => &[0xff; 4],
+        // The header has no tagged fields, and the array is null.
+        _ => &[0; 2],
+    };
+    let body = rest.get(usize::try_from(id_length).unwrap_or(0)..).unwrap_or_default();
+    key == ApiKey::Metadata as i16 && body.starts_with(all_topics)
+}
+
 /// [`is_from_node`] for a client id, or the start of one.
 #[inline]
 pub(crate) fn is_node_client_id(role: Role, client_id: &[u8]) -> bool {
@@ -93,4 +110,30 @@ pub(crate) fn is_node_client_id(role: Role, client_id: &[u8]) -> bool {
         _ => None,
     };
     id.is_some_and(|id| !id.is_empty() && id.iter().all(u8::is_ascii_digit))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::metadata_request::MetadataRequestTopic;
+    use protocol::{Message, MetadataRequest, encode_request};
+
+    use super::*;
+
+    #[test]
+    fn a_request_for_all_topics_is_recognized_in_every_version() {
+        let named = MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
+        for version in MetadataRequest::VERSIONS {
+            let all = if version == 0 { Some(Vec::new()) } else { None };
+            let cases =
+                [(all, true), (Some(Vec::new()), version == 0), (Some(vec![named.clone()]), false)];
+            for (topics, expected) in cases {
+                let request = MetadataRequest { topics, ..Default::default() };
+                for client_id in [None, Some("a client".into())] {
+                    let frame =
+                        encode_request(1, client_id, version, &request).unwrap().into_bytes();
+                    assert_eq!(lists_all_topics(&frame[4..]), expected, "{version} {request:?}");
+                }
+            }
+        }
+    }
 }

@@ -11,7 +11,7 @@ use sasl::ServerSession;
 use crate::activity::Activity;
 use crate::arrivals::Arrivals;
 use crate::budget::{Account, MemoryBudget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
-use crate::class::{Class, HEADER_PREFIX_BYTES};
+use crate::class::{Class, HEADER_PREFIX_BYTES, lists_all_topics};
 use crate::context::Client;
 use crate::frames::{FrameError, Frames};
 use crate::identity::Identity;
@@ -45,6 +45,8 @@ pub(crate) struct Claim {
     pub(crate) account: Account,
     pub(crate) cost: usize,
     length: usize,
+    /// Whether its response will be large, so that small requests must not queue behind it.
+    is_listing: bool,
 }
 
 /// How far the next request is on its way in.
@@ -276,6 +278,7 @@ impl Connection {
         let mut poll = Poll::Pending;
         if let Admission::AwaitingMemory(mut claim, ticket) = self.admission
             && claim.account.tier == Tier::Bulk
+            && !claim.is_listing
             && self.is_light(claim.length)
         {
             budget.withdraw(claim.account, ticket);
@@ -353,12 +356,15 @@ impl Connection {
         {
             return Ok(None);
         }
-        let tier = if self.is_light(length) { Tier::Light } else { Tier::Bulk };
+        let is_listing = class == Class::Query
+            && length < READ_AHEAD_BYTES_MIN
+            && self.frames.peek(limit, length)?.is_some_and(|(_, frame)| lists_all_topics(frame));
+        let tier = if self.is_light(length) && !is_listing { Tier::Light } else { Tier::Bulk };
         let mut cost = length + REQUEST_OVERHEAD_BYTES + response_bytes;
         if class == Class::Controller {
             cost += (length * ADMIN_EXPANSION).min(ADMIN_EXPANSION_BYTES_MAX);
         }
-        Ok(Some(Claim { account: Account { class, tier }, cost, length }))
+        Ok(Some(Claim { account: Account { class, tier }, cost, length, is_listing }))
     }
 
     fn is_light(&self, length: usize) -> bool {

@@ -589,6 +589,12 @@ impl<S: Default> Server<S> {
         }
     }
 
+    /// The bytes of the budget that a pending request holds.
+    #[inline]
+    pub fn charged_bytes(&self, request: Token) -> usize {
+        self.requests.get(request).map_or(0, |entry| entry.charged_bytes)
+    }
+
     /// Returns up to this many bytes of a parked request to the budget.
     pub fn release_bytes(&mut self, request: Token, bytes: usize) {
         if let Some(entry) = self.requests.get_mut(request) {

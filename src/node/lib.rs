@@ -47,6 +47,8 @@ pub struct NodePlan {
     pub data_cores: usize,
     /// The memory budget for requests and responses, over all listeners. Any value makes progress.
     pub memory_bytes: usize,
+    /// The memory of the machine, or the limit of its cgroup.
+    pub host_memory_bytes: usize,
     /// The connections of the broker's listeners that the open file limit has room for.
     pub connections_max: Option<u32>,
     /// The same for the controller's listeners.
@@ -105,6 +107,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         data_shards: plan.data_shards,
         data_cores: plan.data_cores,
         memory_bytes: plan.memory_bytes - controller_memory_bytes(plan),
+        host_memory_bytes: plan.host_memory_bytes,
         log_directories: plan.log_directories.len(),
         dirty_bytes_max: plan.dirty_bytes_max,
     });

@@ -108,7 +108,7 @@ fn read_number(file: &File, parse: fn(&str) -> Option<u64>) -> Option<u64> {
 }
 
 /// The lowest of the host's memory and the cgroup limits.
-fn memory_bytes() -> u64 {
+pub(crate) fn memory_bytes() -> u64 {
     machine_bytes().into_iter().chain(Limit::MEMORY.lowest()).min().unwrap_or(ASSUMED_BYTES)
 }
 

@@ -70,6 +70,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
             .map_err(|_| "corelane.cores: more than 65,535 cores".to_owned())?,
         data_cores: base::SortedSet::from_iter(&layout.data).len(),
         memory_bytes: memory::budget_bytes(&config.simple, layout.data.len()),
+        host_memory_bytes: usize::try_from(memory::memory_bytes()).unwrap_or(usize::MAX),
         connections_max: Some(descriptors.broker_connections),
         controller_connections_max: Some(descriptors.controller_connections),
         cluster_id: "".into(),

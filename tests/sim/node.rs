@@ -262,6 +262,8 @@ impl Node for RealNode {
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
             memory_bytes: self.limits.memory_bytes,
+            // By default, the budget is at most a quarter of the machine's memory.
+            host_memory_bytes: 4 * self.limits.memory_bytes,
             connections_max: self.limits.connections_max,
             controller_connections_max: None,
             log_levels: Arc::default(),

@@ -63,6 +63,7 @@ impl TestShard {
             data_shards: 1,
             data_cores: 1,
             memory_bytes: 128 << 20,
+            host_memory_bytes: 1 << 30,
             log_directories: 2,
             dirty_bytes_max: DIRTY_BYTES_MAX,
         });

@@ -59,7 +59,7 @@ pub struct Handlers {
 /// Connections.
 impl Handlers {
     pub fn new(setup: &Setup, apis: &'static ApiTable, random: &Random) -> Self {
-        let mut requests = PendingRequests::new(ServerSettings {
+        let settings = ServerSettings {
             role: Role::Broker,
             apis: apis.descriptors(),
             listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
@@ -70,7 +70,8 @@ impl Handlers {
             warn: |peer, listener, suppressed, message| {
                 tracing::warn!(%peer, listener, suppressed, "{message}");
             },
-        });
+        };
+        let mut requests = PendingRequests::new(settings, &setup.budgets.long_polls);
         requests.server_mut().set_sasl(setup.sasl.clone());
         requests.server_mut().count_clients_in(setup.budgets.clients.clone(), setup.data_shards);
         requests.server_mut().set_inter_broker_listener(&setup.config.inter_broker_listener.0);
@@ -223,6 +224,7 @@ impl Handlers {
     /// Gauges of the resources in use, to detect leaks: without clients, each returns to zero.
     pub fn held(&self) -> Vec<(&'static str, u64)> {
         let mut held = self.requests.server().held();
+        held.push(("bytes of long polls", self.requests.long_poll_bytes() as u64));
         held.push(("implicit fetch sessions", self.caches.sessions.implicit.count() as u64));
         held
     }

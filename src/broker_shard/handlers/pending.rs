@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, ShardId, TimerId, Timers, Token};
+use base::{Duration, Instant, Map, MemoryAccount, ShardId, SharedMemory, TimerId, Timers, Token};
 use broker_replicas::context::Context;
 use bytes::Bytes;
 use io_api::{Part, SocketId};
@@ -18,6 +18,10 @@ use shard_messages::{AppendResult, Progress, Reply, Request};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often deadlines are checked while requests are pending.
 const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A long poll of this size leaves the request budget at once, and a smaller one when others wait.
+const WIDE_POLL_BYTES: usize = 16 << 10;
+/// What a shard borrows at a time for its long polls.
+const POLL_CHUNK_BYTES: usize = 256 << 10;
 
 /// The requests of a shard's connections. `C` is the continuation of a handler that waits.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(super) struct PendingRequests<C> {
     awaiting_metadata: Vec<Token>,
     /// The shards at which each connection may have left a delayed fetch.
     delayed_fetches: Map<SocketId, ShardSet>,
+    /// Idle consumers can hold much memory for long, which must not keep other requests waiting.
+    long_polls: MemoryAccount,
 }
 
 #[derive(Debug)]
@@ -47,6 +53,8 @@ pub(super) struct Pending<C> {
     is_expired: bool,
     /// Partitions that it reads. Those of a fetch session are not in the frame.
     fetch_partitions: usize,
+    /// Its charge in [`PendingRequests::long_polls`]. `None` unless it has waited for records.
+    poll_bytes: Option<usize>,
 }
 
 impl<C> Default for Pending<C> {
@@ -59,6 +67,7 @@ impl<C> Default for Pending<C> {
             shards: ShardSet::default(),
             is_expired: false,
             fetch_partitions: 0,
+            poll_bytes: None,
         }
     }
 }
@@ -83,7 +92,7 @@ impl ShardSet {
 
 /// Waiting.
 impl<C> PendingRequests<C> {
-    pub(super) fn new(settings: ServerSettings) -> Self {
+    pub(super) fn new(settings: ServerSettings, long_polls: &SharedMemory) -> Self {
         Self {
             server: Server::new(settings),
             timers: Timers::default(),
@@ -91,7 +100,12 @@ impl<C> PendingRequests<C> {
             overdue: VecDeque::new(),
             awaiting_metadata: Vec::new(),
             delayed_fetches: Map::default(),
+            long_polls: long_polls.account(POLL_CHUNK_BYTES),
         }
+    }
+
+    pub(super) fn long_poll_bytes(&self) -> usize {
+        self.long_polls.used()
     }
 
     pub(super) fn server(&self) -> &Server<Pending<C>> {
@@ -106,9 +120,29 @@ impl<C> PendingRequests<C> {
     /// Charges the decoded form of a request that is still pending.
     pub(super) fn charge_decoded(&mut self, id: Token, elements: usize) {
         if let Some(state) = self.server.state_mut(id) {
-            let elements = elements.max(state.fetch_partitions);
+            let (elements, is_polling) =
+                (elements.max(state.fetch_partitions), state.poll_bytes.is_some());
             self.server.charge_elements(id, elements);
+            if is_polling && self.server.charged_bytes(id) >= WIDE_POLL_BYTES {
+                self.leave_request_budget(id);
+            }
         }
+    }
+
+    /// Moves the charge of a long poll to the memory for those. Returns false if that has no room.
+    #[inline(never)]
+    fn leave_request_budget(&mut self, id: Token) -> bool {
+        let bytes = self.server.charged_bytes(id);
+        let Some(poll_bytes) = self.server.state_mut(id).and_then(|it| it.poll_bytes.as_mut())
+        else {
+            return false;
+        };
+        let has_room = self.long_polls.try_charge(bytes);
+        if has_room {
+            *poll_bytes += bytes;
+            self.server.release_bytes(id, bytes);
+        }
+        has_room
     }
 
     pub(super) fn count_partitions(&mut self, id: Token, count: usize) {
@@ -204,11 +238,17 @@ impl<C> PendingRequests<C> {
         }
     }
 
+    /// The request waits for records until `at`.
     pub(super) fn ensure_timer(&mut self, now: Instant, id: Token, at: Instant) {
         // A fetch whose owners are all quiet has sent nothing that would start the checks.
         self.next_deadline_check.get_or_insert(now + DEADLINE_CHECK_INTERVAL);
-        if self.server.state_mut(id).is_some_and(|state| state.timeout.is_none()) {
-            self.set_timer(id, at);
+        let Some(state) = self.server.state_mut(id).filter(|it| it.timeout.is_none()) else {
+            return;
+        };
+        state.poll_bytes.get_or_insert(0);
+        self.set_timer(id, at);
+        if self.server.charged_bytes(id) >= WIDE_POLL_BYTES {
+            self.leave_request_budget(id);
         }
     }
 
@@ -251,7 +291,7 @@ impl<C> PendingRequests<C> {
         true
     }
 
-    /// Expires overdue requests, and ends long polls whose memory other consumers wait for.
+    /// Expires overdue requests, and ends long polls that must keep memory which others wait for.
     fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         for id in self.server.pending().collect::<Vec<_>>() {
@@ -262,7 +302,10 @@ impl<C> PendingRequests<C> {
                 if state.timer.is_none() {
                     self.set_timer(id, at);
                 }
-                if api.class == Class::Fetch && self.server.blocks_others(id) {
+                if api.class == Class::Fetch
+                    && self.server.blocks_others(id)
+                    && !self.leave_request_budget(id)
+                {
                     self.overdue.push_back(id);
                 }
             } else if state.deadline.is_some_and(|deadline| deadline <= now) {
@@ -325,6 +368,9 @@ impl<C> PendingRequests<C> {
     #[inline]
     fn clean_up(&mut self, cx: &mut Context<'_>, id: Token, state: &Pending<C>) {
         state.timer.and_then(|timer| self.timers.cancel(timer));
+        if let Some(bytes @ 1..) = state.poll_bytes {
+            self.long_polls.release(bytes);
+        }
         if self.server.is_held(id) {
             send_expire(cx, id, state.shards);
         }

@@ -653,6 +653,7 @@ fn setup(
         data_shards,
         data_cores: data_shards.into(),
         memory_bytes: usize::from(data_shards) * (128 << 20),
+        host_memory_bytes: 1 << 30,
         log_directories: directories.len(),
         dirty_bytes_max: 64 << 20,
     });

@@ -495,6 +495,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         data_shards: 1,
         data_cores: 1,
         memory_bytes,
+        host_memory_bytes: 4 * memory_bytes,
         log_directories: 1,
         dirty_bytes_max: 256 << 20,
     });
