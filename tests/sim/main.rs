@@ -63,6 +63,9 @@ struct Arguments {
     /// Run clusters with bad disks, wrong clocks and brokers that return from a backup.
     #[arg(long, group = "workload")]
     damage: bool,
+    /// Run healthy clusters with crowds of lagging consumers, all of which must be served.
+    #[arg(long, group = "workload")]
+    crowds: bool,
     /// Run clusters in which one broker is sick, with a bound on each write's wait.
     #[arg(long, group = "workload")]
     degraded: bool,
@@ -108,6 +111,8 @@ impl Arguments {
             Some(Focus::Restarts)
         } else if self.damage {
             Some(Focus::Damage)
+        } else if self.crowds {
+            Some(Focus::Crowds)
         } else if self.degraded {
             Some(Focus::Degraded)
         } else if self.healthy {
@@ -275,6 +280,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Balance) => " --balance",
         Some(Focus::Restarts) => " --restarts",
         Some(Focus::Damage) => " --damage",
+        Some(Focus::Crowds) => " --crowds",
         Some(Focus::Degraded) => " --degraded",
         Some(Focus::Healthy) => " --healthy",
         Some(_) => " --cluster",

@@ -9,6 +9,7 @@ mod actors;
 mod balance;
 mod burst;
 mod checkers;
+mod crowds;
 mod damage;
 mod degraded;
 mod expected_state;
@@ -46,6 +47,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Balance => balance::run(options),
         Focus::Restarts => restarts::run(options),
+        Focus::Crowds => crowds::run(options),
         Focus::Damage => damage::run(options),
         Focus::Degraded => degraded::run(options),
         Focus::Healthy => degraded::run_healthy(options),
@@ -67,6 +69,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
         Focus::Balance => balance::describe(seed),
         Focus::Damage => damage::describe(seed),
         Focus::Degraded | Focus::Healthy => degraded::describe(focus, seed),
+        Focus::Crowds => format!("{:?}", Plan::for_crowds(&Random::new(seed))),
         Focus::Restarts => format!("{:?}", Plan::for_restarts(&Random::new(seed))),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
     }

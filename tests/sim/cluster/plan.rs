@@ -1,6 +1,7 @@
 //! Draws a cluster's nodes, topics, settings and fault rates from a seed.
 
 mod balance;
+mod crowds;
 mod damage;
 mod degraded;
 mod groups;
@@ -60,6 +61,9 @@ pub enum Focus {
     /// Bad disks, wrong clocks and restored brokers, also with its own seeds.
     #[value(skip)]
     Damage,
+    /// Many consumers read and seek in the old records of healthy brokers, also with its own seeds.
+    #[value(skip)]
+    Crowds,
     /// One broker is sick but has not exited, or all restart in turn, also with its own seeds.
     #[value(skip)]
     Degraded,

@@ -4,6 +4,7 @@ mod admission;
 mod balance;
 mod boundaries;
 mod configs;
+mod crowds;
 mod damage_reports;
 mod demotion;
 mod doubtful_reads;
