@@ -3,6 +3,7 @@
 #![allow(clippy::print_stderr, reason = "campaigns print their measurements")]
 
 use std::fs;
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use base::Random;
@@ -17,6 +18,7 @@ use protocol::produce_request::PartitionProduceData;
 
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
+use crate::crowds;
 use crate::full_disk;
 use crate::load::{
     Load, LoadState, Outage, SHORT_INTERVALS, WideTopic, await_acknowledged, recovery_points,
@@ -463,5 +465,19 @@ fn admin() {
         log_progress(&format!(
             "from {release}: {requests} requests have the same outcomes as in Kafka"
         ));
+    }
+}
+
+/// Crowded, mixed workloads. The full form compares `CORELANE_SEEDS` consecutive seeds with Kafka.
+#[test]
+fn crowds() {
+    let first = seed();
+    log_progress(&format!("crowds, CORELANE_SEED={first}"));
+    if is_full() {
+        let count = std::env::var("CORELANE_SEEDS").unwrap_or_else(|_| "20".into());
+        let count: NonZeroU64 = count.parse().expect("CORELANE_SEEDS is a positive number");
+        crowds::compare_with_kafka(first..first + count.get(), log_progress);
+    } else {
+        crowds::check_alone(first, log_progress);
     }
 }

@@ -20,6 +20,7 @@ mod consumer_groups;
 mod controller;
 mod coordinator_limits;
 mod corruption;
+mod crowds;
 mod damaged_replicas;
 mod data_interchange;
 mod demotion;
