@@ -308,14 +308,21 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A partition on {{ $labels.instance }} is filling with producer ids. Their source: {{ $labels.application }}."
+          summary: "A partition on {{ $labels.instance }} has many producer ids. Their source: {{ $labels.application }}."
 
       - alert: CorelaneProducersRefused
         expr: increase(corelane_producer_id_refusals_total[5m]) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses new producers; its log names the application."
+          summary: "{{ $labels.instance }} refuses new producers; its log names the principal."
+
+      - alert: CorelaneProducerIdsExpireEarly
+        expr: increase(corelane_producer_id_early_expirations_total[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks memory for its producer ids, and expires the oldest early."
 
       - alert: CorelaneManyProducerIds
         expr: |-
@@ -324,7 +331,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Producer ids take about 1 GB or more on {{ $labels.instance }}; see corelane cluster clients --sort producer-ids."
+          summary: "Producer ids take 280 MB or more on {{ $labels.instance }}; see corelane cluster clients --sort producer-ids."
 
       - alert: CorelaneClientThrottled
         expr: |-

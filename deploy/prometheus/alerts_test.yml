@@ -845,7 +845,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: events, instance: a, application: "User:batch", severity: warning }
             exp_annotations:
-              summary: "A partition on a is filling with producer ids. Their source: User:batch."
+              summary: "A partition on a has many producer ids. Their source: User:batch."
 
   - interval: 1m
     input_series:
@@ -860,7 +860,22 @@ tests:
         exp_alerts:
           - exp_labels: { job: events, instance: a, severity: critical }
             exp_annotations:
-              summary: "a refuses new producers; its log names the application."
+              summary: "a refuses new producers; its log names the principal."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_producer_id_early_expirations_total{job="events", instance="a"}'
+        values: 0+500x60
+      - series: 'corelane_producer_id_early_expirations_total{job="healthy", instance="a"}'
+        values: 9x60
+    alert_rule_test:
+      - { alertname: CorelaneProducerIdsExpireEarly, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneProducerIdsExpireEarly
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a lacks memory for its producer ids, and expires the oldest early."
 
   - interval: 1m
     input_series:
@@ -881,7 +896,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: events, instance: a, severity: warning }
             exp_annotations:
-              summary: "Producer ids take about 1 GB or more on a; see corelane cluster clients --sort producer-ids."
+              summary: "Producer ids take 280 MB or more on a; see corelane cluster clients --sort producer-ids."
 
   - interval: 1m
     input_series:

@@ -5,6 +5,7 @@ pub(crate) mod disk_latency;
 mod disk_load;
 mod kafka_followers;
 mod logs;
+mod producer_memory;
 pub(crate) mod rounds;
 pub(crate) mod spare_cores;
 
@@ -20,6 +21,7 @@ use crate::fetch_memory::FetchMemory;
 use crate::producer_ids::ProducerIds;
 pub use kafka_followers::KafkaFollowers;
 pub(crate) use logs::{DiskBudgets, LogBudgets, Slots};
+use producer_memory::ProducerMemory;
 use spare_cores::SpareCores;
 
 /// Makes up for late timers, without a burst that would delay appends.
@@ -54,6 +56,8 @@ pub struct Resources<'a> {
     pub log_directories: usize,
     /// The limit on dirty bytes per log directory.
     pub dirty_bytes_max: u64,
+    /// The memory for producer state, beyond which producers expire early.
+    pub producer_bytes_max: usize,
 }
 
 /// Created once per node.
@@ -105,6 +109,7 @@ pub struct Budgets {
     pub share_sessions: SharedMemory,
     pub share_session_partitions: SharedMemory,
     pub producer_ids: ProducerIds,
+    pub(crate) producer_memory: ProducerMemory,
     pub log_limits: LogLimits,
     /// The flight recorder.
     pub recorder: recording::Recorder,
@@ -130,6 +135,10 @@ impl Budgets {
             share_sessions: SharedMemory::new(count(settings.group_share_max_share_sessions)),
             share_session_partitions: SharedMemory::new(SHARE_SESSION_PARTITIONS_MAX),
             producer_ids: ProducerIds::default(),
+            producer_memory: ProducerMemory::new(
+                resources.producer_bytes_max,
+                resources.data_shards,
+            ),
             log_limits: LogLimits::default(),
             recorder: recording::Recorder::default(),
             logs: LogBudgets::new(resources),

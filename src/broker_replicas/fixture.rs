@@ -192,6 +192,7 @@ fn setup(settings: &str) -> Setup {
         host_memory_bytes: 1 << 30,
         log_directories: 2,
         dirty_bytes_max: 256 << 20,
+        producer_bytes_max: 256 << 20,
     });
     Setup {
         budgets: Arc::new(budgets),

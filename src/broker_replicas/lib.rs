@@ -21,7 +21,6 @@ pub mod fixture;
 pub mod inter_broker;
 pub mod logs;
 pub mod mail;
-pub mod origin_requests;
 pub mod part_results;
 pub mod producer_ids;
 pub mod rejections;

@@ -412,7 +412,10 @@ impl Router {
                 Task::SegmentCheckpoints => {
                     self.replicas.log_manager_mut().plan_segment_checkpoints(cx.now.mono)
                 }
-                Task::CacheRelease => self.replicas.log_manager_mut().release_caches(cx.setup),
+                Task::CacheRelease => {
+                    self.replicas.log_manager_mut().release_caches(cx.setup);
+                    self.replicas.log_manager_mut().measure_producers(cx.now.mono);
+                }
                 Task::Retention | Task::UrgentRetention => {
                     self.replicas.log_manager_mut().apply_retention()
                 }

@@ -71,7 +71,7 @@ fn ids_that_differ_only_by_numbers_have_one_pattern() {
         ("db2-facade", "db*-facade"),
         ("deadbeefsteak", "deadbeefsteak"),
     ] {
-        assert_eq!(pattern(id), expected);
+        assert_eq!(crate::name::pattern(id), expected);
     }
     let long = name(&"é".repeat(9_000), &"é".repeat(9_000), 1);
     assert_eq!([long.principal, long.client_id, long.pattern].map(|it| it.len()), [144, 111, 111]);

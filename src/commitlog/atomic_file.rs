@@ -8,9 +8,6 @@ use io_api::{FileEffect, FileRef, IoError, IoResult};
 
 use crate::names;
 
-/// The truncation, write and sync of the temporary file, which are issued together.
-const PREPARING_EFFECTS: u8 = 3;
-
 /// Writes and syncs a temporary file, renames it over the target, and syncs the directory.
 #[derive(Debug)]
 pub struct AtomicFile {
@@ -35,24 +32,32 @@ impl AtomicFile {
         token: T,
         out: &mut Vec<FileEffect<T>>,
     ) -> Self {
-        let mut name = OsString::from(&path);
-        name.push(names::TEMPORARY);
-        let temporary = FileRef::new(name);
+        let temporary = Self::temporary_of(&path);
         // A crash may have left a longer temporary file.
         out.push(FileEffect::Truncate { token, file: temporary.clone(), length: 0 });
-        out.push(FileEffect::Write {
-            token,
-            file: temporary.clone(),
-            position: 0,
-            parts: vec![content.into()],
-        });
+        let file = Self::complete(path, temporary, (0, content.into()), token, out);
+        Self { stage: Stage::Preparing { outstanding: 3 }, ..file }
+    }
+
+    /// The file in which the new content of `path` is prepared.
+    pub(crate) fn temporary_of(path: &Path) -> FileRef {
+        let mut name = OsString::from(path);
+        name.push(names::TEMPORARY);
+        FileRef::new(name)
+    }
+
+    /// Like [`Self::replace`], for a temporary file that lacks only this part.
+    pub(crate) fn complete<T: Copy>(
+        path: PathBuf,
+        temporary: FileRef,
+        (position, content): (u64, Bytes),
+        token: T,
+        out: &mut Vec<FileEffect<T>>,
+    ) -> Self {
+        let (file, parts) = (temporary.clone(), vec![content]);
+        out.push(FileEffect::Write { token, file, position, parts });
         out.push(FileEffect::Sync { token, file: temporary.clone() });
-        Self {
-            path,
-            temporary,
-            stage: Stage::Preparing { outstanding: PREPARING_EFFECTS },
-            error: None,
-        }
+        Self { path, temporary, stage: Stage::Preparing { outstanding: 2 }, error: None }
     }
 
     /// Takes the outcome of one of its effects. Returns whether the new file is durable.

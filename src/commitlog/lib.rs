@@ -81,8 +81,8 @@ pub use names::{
     parse_directory_name, parse_segment_file, stray_directory_name,
 };
 pub use producers::{
-    BadSnapshot, EarlierBatch, PRODUCERS_MAX, ProducerError, ProducerState, format_snapshot,
-    parse_snapshot,
+    BadSnapshot, EarlierBatch, ExpiryProgress, IDLE_PRODUCER_BYTES, ProducerError, ProducerState,
+    RETRY_WINDOW_MS, SNAPSHOT_HEADER_BYTES, count_snapshot, format_snapshot, parse_snapshot,
 };
 pub use reader::{Read, ReadPlan, ReadRequest};
 pub use recovery_case::{Case, Cases};

@@ -4,13 +4,20 @@
 //! Every append updates the state, and the rollback of a failed write reverts it. A producer
 //! expires by the time of its last write, where Kafka uses the timestamp of its last record. That
 //! time is only in memory, and everything else depends only on the batches.
+//!
+//! A log can have millions of producers (decision 0095). The active ones are in a hash map, and
+//! the others in a compact form. Moving a producer between the two loses nothing.
 
 mod entry;
+mod expiry;
+mod idle;
 mod inherited;
 mod snapshot;
+mod snapshot_writer;
 mod transactions;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use base::wire::{DecodeError, Reader};
 use base::{Map, Offset, ProducerId};
@@ -20,37 +27,42 @@ use records::BatchHeader;
 use crate::aborted::AbortedTransaction;
 
 use entry::{Before, Entry, UNKNOWN_WRITE_TIME};
+use idle::{IdleEntry, IdleProducers};
 use inherited::InheritedBatches;
+use snapshot_writer::Frozen;
 use transactions::Transactions;
 
 pub use entry::{EarlierBatch, ProducerError, ProducerState};
-pub use snapshot::{BadSnapshot, format_snapshot, parse_snapshot};
+pub(crate) use expiry::Expiry;
+pub use expiry::{ExpiryProgress, RETRY_WINDOW_MS};
+pub use idle::IDLE_PRODUCER_BYTES;
+pub(crate) use snapshot::SnapshotReader;
+pub use snapshot::{
+    BadSnapshot, SNAPSHOT_HEADER_BYTES, count_snapshot, format_snapshot, parse_snapshot,
+};
+pub(crate) use snapshot_writer::{SnapshotContent, SnapshotWriter};
 
-/// The largest snapshot that is loaded, in bytes: more than a million producers.
-pub(crate) const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
-/// The most producers that a leader may admit. Its replicas evict none of these.
-pub const PRODUCERS_MAX: usize = 500_000;
-/// Replicated and replayed batches cannot be refused, and a replica may expire producers later than
-/// its leader. At this many it evicts those that expire first, but no open transaction.
-const ENTRIES_MAX: usize = 800_000;
-/// How many are evicted at once. More than [`PRODUCERS_MAX`] stay, so the leader has expired these.
-const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
-const _: () = assert!(ENTRIES_MAX - EVICTED_AT_ONCE > PRODUCERS_MAX);
-/// Markers cannot be refused either. If more producers than this have written nothing else, only
-/// those are evicted, because the leader may not have expired any of the others.
-const MARKER_ONLY_MAX: usize = ENTRIES_MAX - EVICTED_AT_ONCE - PRODUCERS_MAX;
-const _: () = assert!(MARKER_ONLY_MAX >= 2 * EVICTED_AT_ONCE);
-/// How many producers outlast an expiry check although their last timestamp has expired. A new
-/// replica or a replay makes all producers of a log look active, and they must not fill it.
-const BACKDATED_MAX: usize = 1_000;
+/// The largest file with producers that is read in one piece. Kafka cannot load a larger one.
+pub(crate) const SNAPSHOT_BYTES_MAX: u32 = i32::MAX as u32;
+/// After this many new producers, or a sixteenth of the active ones, those that seem to have
+/// stopped become idle. The hash map thus stays small, and known producers never cause that work.
+const ADDED_MAX: usize = 128;
+/// A producer with several batches then stays active if it has written within this time.
+const BUSY_WITHIN_MS: i64 = 1_000;
 /// How far a timestamp can be ahead of its write: the default of `message.timestamp.after.max.ms`.
 const AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    entries: Map<ProducerId, Entry>,
-    /// How many entries have written more than markers.
+    /// It includes every producer with an open transaction.
+    active: Map<ProducerId, Entry>,
+    /// No producer is in both.
+    idle: IdleProducers,
+    /// The new producers since some were last made idle.
+    added: usize,
+    expiry_check: expiry::Check,
+    /// How many producers have written more than markers.
     writers: usize,
     transactions: Transactions,
     inherited: InheritedBatches,
@@ -69,13 +81,13 @@ struct Change {
 }
 
 /// The content of a `.snapshot` file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     /// The snapshot reflects every batch below this offset.
     pub(crate) offset: Offset,
     /// The offset of the previous snapshot.
     pub(crate) before: Offset,
-    pub(crate) content: Bytes,
+    pub(crate) content: SnapshotContent,
 }
 
 impl Producers {
@@ -92,22 +104,28 @@ impl Producers {
         now_ms: i64,
         expiration_ms: i64,
     ) -> Self {
-        let mut producers = Self { snapshot_end: offset, ..Self::default() };
-        for state in states {
-            producers.entries.insert(state.producer_id, Entry::of(&state));
-        }
-        producers.restore_transactions();
-        producers.expire(now_ms, expiration_ms);
-        producers.make_room();
+        let mut producers = Self::empty(offset);
+        states.iter().for_each(|state| producers.load(state));
+        producers.finish_loading(now_ms, expiration_ms);
         producers
+    }
+
+    /// Adds a producer of a snapshot. [`Self::finish_loading`] must follow the last one.
+    pub(crate) fn load(&mut self, state: &ProducerState) {
+        self.put(state.producer_id, &Entry::of(state));
+    }
+
+    pub(crate) fn finish_loading(&mut self, now_ms: i64, expiration_ms: i64) {
+        self.restore_transactions();
+        self.expire(now_ms, expiration_ms);
     }
 
     /// The form in a segment checkpoint. Unlike a snapshot, it has every cached batch, and the
     /// transactions whose markers are not replicated.
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         self.transactions.encode_ended(bytes);
-        bytes.put_u32(self.entries.len() as u32);
-        for (id, entry) in &self.entries {
+        bytes.put_u32(self.count() as u32);
+        for (id, entry) in self.entries() {
             bytes.put_i64(id.0);
             entry.encode(bytes);
         }
@@ -118,15 +136,14 @@ impl Producers {
         let transactions = Transactions::decode_ended(reader)?;
         let mut producers = Self { transactions, ..Self::empty(base) };
         for _ in 0..reader.u32()? {
-            producers.entries.insert(ProducerId(reader.i64()?), Entry::decode(reader)?);
+            producers.put(ProducerId(reader.i64()?), &Entry::decode(reader)?);
         }
         producers.restore_transactions();
-        producers.recount_writers();
         Ok(producers)
     }
 
     fn restore_transactions(&mut self) {
-        for (id, entry) in &self.entries {
+        for (id, entry) in &self.active {
             if let Some(begun) = entry.transaction_start() {
                 self.transactions.restore(begun, *id);
             }
@@ -135,7 +152,12 @@ impl Producers {
 
     #[inline]
     pub(crate) fn count(&self) -> usize {
-        self.entries.len()
+        self.active.len() + self.idle.count()
+    }
+
+    /// An estimate of their memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.active.capacity() / 7 * 8 * size_of::<(ProducerId, Entry)>() + self.idle.bytes()
     }
 
     #[inline]
@@ -144,11 +166,7 @@ impl Producers {
     }
 
     pub(crate) fn is_writer(&self, id: ProducerId) -> bool {
-        self.entries.get(&id).is_some_and(|entry| entry.is_writer)
-    }
-
-    fn recount_writers(&mut self) {
-        self.writers = self.entries.values().filter(|entry| entry.is_writer).count();
+        self.get(id).is_some_and(|entry| entry.is_writer)
     }
 
     /// Validates a client's batch. Returns the earlier batch if it is a duplicate.
@@ -159,15 +177,22 @@ impl Producers {
         if !header.has_producer_id() {
             return Ok(None);
         }
-        match self.entries.get(&header.producer_id) {
-            Some(entry) => match entry.check(header) {
-                Err(error @ ProducerError::OutOfOrderSequence { .. }) => {
-                    self.inherited.find(header).map(Some).ok_or(error)
-                }
-                checked => checked,
-            },
-            None => Ok(None),
+        let checked = match self.active.get(&header.producer_id) {
+            Some(entry) => entry.check(header),
+            None => self.check_inactive(header),
+        };
+        match checked {
+            Err(error @ ProducerError::OutOfOrderSequence { .. }) => {
+                self.inherited.find(header).map(Some).ok_or(error)
+            }
+            checked => checked,
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn check_inactive(&self, header: &BatchHeader) -> Result<Option<EarlierBatch>, ProducerError> {
+        self.idle.get(header.producer_id).map_or(Ok(None), |it| it.entry().check(header))
     }
 
     /// This replica has become the leader of a log that ends at `end`.
@@ -177,7 +202,7 @@ impl Producers {
 
     /// When the producer of the oldest open transaction last wrote.
     pub(crate) fn oldest_transaction_written_ms(&self) -> Option<i64> {
-        Some(self.entries.get(&self.transactions.oldest_open()?)?.written_ms)
+        Some(self.active.get(&self.transactions.oldest_open()?)?.written_ms)
     }
 
     /// Dates the producers of a recovered log. `modified_ms` is an upper bound of the time at which
@@ -189,42 +214,49 @@ impl Producers {
         modified_ms: impl Fn(Offset) -> i64,
     ) {
         let log_modified_ms = modified_ms(Offset(i64::MAX));
-        for (id, entry) in &mut self.entries {
-            let state = entry.state(*id);
-            entry.written_ms = match previous.entries.get(id) {
-                Some(known) if known.state(*id) == state => known.written_ms,
-                // The kernel dated the file, so its clock may have been behind the cluster's.
-                _ if state.last_timestamp.saturating_sub(log_modified_ms) > AHEAD_MS_MAX => {
-                    state.last_timestamp.min(now_ms)
-                }
-                // A marker may follow the last record. It has the time of a broker.
-                _ => modified_ms(state.last_offset).max(state.last_timestamp.min(log_modified_ms)),
-            };
+        let written_ms = |state: &ProducerState, known: Option<(ProducerState, i64)>| match known {
+            Some((known, written_ms)) if known == *state => written_ms,
+            // The kernel dated the file, so its clock may have been behind the cluster's.
+            _ if state.last_timestamp.saturating_sub(log_modified_ms) > AHEAD_MS_MAX => {
+                state.last_timestamp.min(now_ms)
+            }
+            // A marker may follow the last record. It has the time of a broker.
+            _ => modified_ms(state.last_offset).max(state.last_timestamp.min(log_modified_ms)),
+        };
+        for (id, entry) in &mut self.active {
+            let known = previous.get(*id).map(|it| (it.state(*id), it.written_ms));
+            entry.written_ms = written_ms(&entry.state(*id), known);
         }
+        // Both are sorted, which saves millions of searches.
+        let mut earlier = previous.idle.iter().peekable();
+        self.idle.date(|state| {
+            let id = state.producer_id;
+            while earlier.next_if(|it| it.id < id).is_some() {}
+            let idle = earlier.next_if(|it| it.id == id).map(|it| (it.state(), it.written_ms));
+            let active = || previous.active.get(&id).map(|it| (it.state(id), it.written_ms));
+            written_ms(state, idle.or_else(active))
+        });
     }
 
     /// Keeps the cached batches of `replayed` for the producers on which both states agree. A
     /// snapshot has only the last one.
     pub(crate) fn keep_batches_of(&mut self, replayed: &Self) {
-        for (id, entry) in &mut self.entries {
-            if let Some(other) = replayed.entries.get(id)
-                && other.state(*id) == entry.state(*id)
-            {
-                *entry = *other;
+        for (id, entry) in replayed.entries().filter(|(_, entry)| entry.exceeds_snapshot()) {
+            if self.state(id) == Some(entry.state(id)) {
+                self.put(id, &entry);
             }
         }
-        self.recount_writers();
     }
 
     /// Whether a transaction that began below `offset` is open.
     pub(crate) fn has_open_below(&self, offset: Offset) -> bool {
-        self.entries.values().filter_map(Entry::transaction_start).any(|start| start < offset)
+        self.active.values().filter_map(Entry::transaction_start).any(|start| start < offset)
     }
 
     /// Closes the transactions that are not open in `replayed`, the state of the whole log.
     /// Compaction has removed their batches and markers.
     pub(crate) fn close_transactions_absent_from(&mut self, replayed: &Self) {
-        for (id, entry) in &mut self.entries {
+        for (id, entry) in &mut self.active {
             if replayed.transaction_start(*id).is_none()
                 && let Some(start) = entry.close_transaction()
             {
@@ -271,17 +303,18 @@ impl Producers {
             self.inherited.roll_back(first.next);
         }
         while let Some(Change { next, producer_id, before }) = self.unwritten.pop_back() {
+            self.activate(producer_id);
             let begins = self.transaction_start(producer_id);
             self.writers -= usize::from(self.is_writer(producer_id));
             match before {
                 Before::Absent => {
-                    self.entries.remove(&producer_id);
+                    self.active.remove(&producer_id);
                 }
                 Before::Entry(entry) => {
-                    self.entries.insert(producer_id, *entry);
+                    self.active.insert(producer_id, *entry);
                 }
                 Before::Batch { dropped, last_timestamp } => {
-                    if let Some(entry) = self.entries.get_mut(&producer_id) {
+                    if let Some(entry) = self.active.get_mut(&producer_id) {
                         entry.roll_back(dropped, last_timestamp);
                     }
                 }
@@ -301,34 +334,13 @@ impl Producers {
         self.transactions.first_unstable(up_to)
     }
 
-    /// Removes the producers that have not written for `expiration_ms`, and the earliest ones
-    /// beyond [`BACKDATED_MAX`], unless their transaction is open.
-    pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        self.inherited.expire(now_ms);
-        self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
-        if self.entries.len() > BACKDATED_MAX {
-            let backdated = self
-                .entries
-                .iter()
-                .filter_map(|(id, entry)| Some((entry.backdated_at(now_ms, expiration_ms)?, *id)));
-            let mut backdated: Vec<(Offset, ProducerId)> = backdated.collect();
-            if let Some(excess) = backdated.len().checked_sub(BACKDATED_MAX) {
-                for (_, id) in backdated.select_nth_unstable(excess).0 {
-                    self.entries.remove(id);
-                }
-            }
-        }
-        self.recount_writers();
-        self.entries.shrink_to(self.entries.len() * 2);
-    }
-
     pub(crate) fn state(&self, id: ProducerId) -> Option<ProducerState> {
-        self.entries.get(&id).map(|entry| entry.state(id))
+        self.get(id).map(|entry| entry.state(id))
     }
 
-    /// The producers, in no particular order.
+    /// The active producers, and then the idle ones from the highest id down.
     pub(crate) fn states(&self) -> impl Iterator<Item = ProducerState> {
-        self.entries.iter().map(|(id, entry)| entry.state(*id))
+        self.active_states().chain(self.idle.iter().rev().map(IdleEntry::state))
     }
 
     /// The snapshot to write at the log end `offset`, unless there is one already.
@@ -337,11 +349,19 @@ impl Producers {
             return None;
         }
         debug_assert_eq!(
-            self.entries.values().filter_map(Entry::transaction_start).count(),
+            self.active.values().filter_map(Entry::transaction_start).count(),
             self.transactions.open_count(),
             "a snapshot has the producer of every open transaction"
         );
-        let content = format_snapshot(self.states().collect());
+        let content = match self.count() {
+            0..=snapshot::SLICE_ENTRIES => {
+                SnapshotContent::Formatted(format_snapshot(self.states().collect()))
+            }
+            count => {
+                let (active, idle) = (self.active_states().collect(), self.idle.freeze());
+                SnapshotContent::Frozen(Arc::new(Frozen { count, active, idle }))
+            }
+        };
         let before = std::mem::replace(&mut self.snapshot_end, offset);
         Some(Snapshot { offset, before, content })
     }
@@ -356,7 +376,7 @@ impl Producers {
     }
 
     fn transaction_start(&self, producer_id: ProducerId) -> Option<Offset> {
-        self.entries.get(&producer_id).and_then(Entry::transaction_start)
+        self.active.get(&producer_id).and_then(Entry::transaction_start)
     }
 
     #[inline(always)]
@@ -369,11 +389,10 @@ impl Producers {
         if !header.has_producer_id() {
             return None;
         }
-        let known = self.entries.get_mut(&header.producer_id);
-        let is_known = known.is_some();
-        let entry = match known {
-            Some(entry) => entry,
-            None => self.add(header.producer_id),
+        let known = self.active.get_mut(&header.producer_id);
+        let (entry, is_known) = match known {
+            Some(entry) => (entry, true),
+            None => self.add(written_ms, header.producer_id),
         };
         let begun = entry.transaction_start();
         let before = entry.append(header, records);
@@ -389,31 +408,67 @@ impl Producers {
         Some((before, aborted))
     }
 
+    /// Makes a producer active, and returns whether it was known.
     #[cold]
-    fn add(&mut self, id: ProducerId) -> &mut Entry {
-        self.make_room();
-        self.entries.entry(id).or_default()
+    #[inline(never)]
+    fn add(&mut self, now_ms: i64, id: ProducerId) -> (&mut Entry, bool) {
+        let is_known = self.activate(id);
+        self.added += usize::from(!is_known);
+        if !is_known && self.added >= ADDED_MAX.max(self.active.len() / 16) {
+            let count_max = 4 * std::mem::take(&mut self.added);
+            self.demote(count_max, |entry| {
+                entry.fits_snapshot()
+                    || entry.written_ms == UNKNOWN_WRITE_TIME
+                    || now_ms.saturating_sub(entry.written_ms) >= BUSY_WITHIN_MS
+            });
+        }
+        (self.active.entry(id).or_default(), is_known)
     }
 
-    /// Makes room for one more producer.
-    fn make_room(&mut self) {
-        if self.entries.len() < ENTRIES_MAX {
-            return;
+    /// Returns whether the producer was idle.
+    fn activate(&mut self, id: ProducerId) -> bool {
+        let Some(entry) = self.idle.remove(id) else { return false };
+        self.active.insert(id, entry);
+        true
+    }
+
+    /// Makes up to `count_max` producers without an open transaction idle, and returns how many.
+    fn demote(&mut self, count_max: usize, has_stopped: impl Fn(&Entry) -> bool) -> usize {
+        let stopped =
+            self.active.extract_if(|_, it| it.transaction_start().is_none() && has_stopped(it));
+        let mut stopped: Vec<_> = stopped.take(count_max).collect();
+        stopped.sort_unstable_by_key(|(id, _)| *id);
+        stopped.iter().for_each(|(id, entry)| self.idle.insert(*id, entry));
+        stopped.len()
+    }
+
+    /// Adds or replaces a producer, without changing the transactions.
+    fn put(&mut self, id: ProducerId, entry: &Entry) {
+        let old = self.active.remove(&id).or_else(|| self.idle.remove(id));
+        self.writers += usize::from(entry.is_writer);
+        self.writers -= usize::from(old.is_some_and(|it| it.is_writer));
+        if entry.transaction_start().is_some() || self.active.len() < ADDED_MAX {
+            self.active.insert(id, *entry);
+        } else {
+            self.idle.insert(id, entry);
         }
-        let spares_writers = self.entries.len() - self.writers > MARKER_ONLY_MAX;
-        let candidates = self.entries.iter().filter(|it| !(spares_writers && it.1.is_writer));
-        let idle = candidates.filter_map(|(id, entry)| Some((entry.idle_since()?, *id)));
-        let mut idle: Vec<(i64, ProducerId)> = idle.collect();
-        let count = (self.entries.len() - ENTRIES_MAX + EVICTED_AT_ONCE).min(idle.len());
-        let Some(last) = count.checked_sub(1) else { return };
-        let (_, &mut (last_timestamp, _), _) = idle.select_nth_unstable(last);
-        for (_, id) in &idle[..count] {
-            self.entries.remove(id);
-        }
-        self.recount_writers();
-        tracing::warn!(count, last_timestamp, "too many producers; evicted the oldest");
+    }
+
+    fn get(&self, id: ProducerId) -> Option<Entry> {
+        self.active.get(&id).copied().or_else(|| self.idle.get(id).map(IdleEntry::entry))
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (ProducerId, Entry)> {
+        let active = self.active.iter().map(|(id, entry)| (*id, *entry));
+        active.chain(self.idle.iter().map(|it| (it.id, it.entry())))
+    }
+
+    fn active_states(&self) -> impl Iterator<Item = ProducerState> {
+        self.active.iter().map(|(id, entry)| entry.state(*id))
     }
 }
 
+#[cfg(test)]
+mod crowd_tests;
 #[cfg(test)]
 mod tests;

@@ -7,9 +7,8 @@ use base::Offset;
 use io_api::{IoResult, Tunable};
 
 use crate::aborted::Aborted;
-use crate::atomic_file::AtomicFile;
 use crate::names;
-use crate::producers::{Producers, Snapshot};
+use crate::producers::{Producers, Snapshot, SnapshotWriter};
 use crate::segments::{Rolled, Segments};
 use crate::step::{LogEffects, LogStep, Step};
 
@@ -40,7 +39,7 @@ enum Stage {
         is_refused: bool,
     },
     Synced,
-    WritingSnapshot(AtomicFile),
+    WritingSnapshot(SnapshotWriter),
 }
 
 impl Sealer {
@@ -129,7 +128,7 @@ impl Sealer {
             (Stage::Synced, Some(Snapshot { offset, content, .. })) => {
                 let path = names::segment_file(directory, *offset, names::SNAPSHOT);
                 let (content, token) = (content.clone(), LogStep(Step::Snapshot(base)));
-                *stage = Stage::WritingSnapshot(AtomicFile::replace(path, content, token, out));
+                *stage = Stage::WritingSnapshot(SnapshotWriter::start(path, content, token, out));
             }
             _ => {}
         }

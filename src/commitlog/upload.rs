@@ -13,7 +13,9 @@ use records::NO_TIMESTAMP;
 use crate::epochs::Runs;
 use crate::index::{TIME_ENTRY_BYTES, TimeEntry};
 use crate::names;
-use crate::producers::{Producers, SNAPSHOT_BYTES_MAX, format_snapshot, parse_snapshot};
+use crate::producers::{
+    Producers, SNAPSHOT_BYTES_MAX, SnapshotReader, format_snapshot, parse_snapshot,
+};
 use crate::scan::Scanner;
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step};
@@ -43,7 +45,8 @@ struct Loading {
 #[derive(Debug)]
 enum Stage {
     Timestamp,
-    Snapshot,
+    /// It has the bytes that were read so far.
+    Snapshot(Box<(SnapshotReader, Vec<u8>)>),
     Replay(Box<(Scanner, Producers)>),
     Check(Box<(Scanner, Runs)>),
     Cancelled,
@@ -67,7 +70,7 @@ impl UploadLoader {
         if ready.is_none() && self.is_idle() {
             match segment.largest_timestamp.is_unknown() && segment.time_entries > 0 {
                 true => self.read(segments, end, index, Stage::Timestamp, out),
-                false => self.read(segments, end, index + 1, Stage::Snapshot, out),
+                false => self.read(segments, end, index + 1, Stage::Snapshot(Box::default()), out),
             }
         }
         ready.map(|(_, snapshot)| snapshot)
@@ -91,7 +94,7 @@ impl UploadLoader {
 
     pub(crate) fn on_read(
         &mut self,
-        (now, expiration_ms): (Now, i64),
+        expiry: (Now, i64),
         segments: &mut Segments,
         result: IoResult<Bytes>,
         out: &mut LogEffects,
@@ -120,20 +123,19 @@ impl UploadLoader {
             Stage::Timestamp => {
                 let last = bytes.first_chunk().map(|entry| TimeEntry::read(*entry).timestamp);
                 segments.at_mut(index).largest_timestamp.set(last.unwrap_or(NO_TIMESTAMP));
-                self.read(segments, end, index + 1, Stage::Snapshot, out);
+                self.read(segments, end, index + 1, Stage::Snapshot(Box::default()), out);
             }
-            Stage::Snapshot => {
-                let rebuilt = self.rebuilt.clone().filter(|(offset, _)| *offset == base);
-                let bytes = rebuilt.map_or(bytes, |(_, snapshot)| snapshot);
-                match parse_snapshot(&bytes) {
-                    Ok(_) if base == end => self.ready = Some((end, bytes)),
-                    Err(_) if index > 0 => self.read(segments, end, index - 1, stage, out),
-                    states => {
-                        let states = states.unwrap_or_default();
-                        let state =
-                            Producers::from_snapshot(base, states, now.wall_ms, expiration_ms);
-                        self.replay_from(segments, end, index, state, out);
-                    }
+            Stage::Snapshot(mut partial) => {
+                let (reader, content) = &mut *partial;
+                let fed = reader.feed(&bytes, |_| {});
+                content.extend_from_slice(&bytes);
+                if fed == Ok(false) {
+                    let left = (SNAPSHOT_BYTES_MAX as usize).saturating_sub(content.len());
+                    content.reserve_exact(reader.bytes_left().min(left));
+                    self.read(segments, end, index, Stage::Snapshot(partial), out);
+                } else {
+                    let snapshot = fed.is_ok().then(|| Bytes::from(partial.1));
+                    self.on_snapshot(expiry, segments, (end, index), snapshot, out);
                 }
             }
             Stage::Replay(mut replay) => {
@@ -151,6 +153,30 @@ impl UploadLoader {
             }
         }
         Ok(None)
+    }
+
+    /// The segment at `index` has this valid snapshot at its start, or none.
+    fn on_snapshot(
+        &mut self,
+        (now, expiration_ms): (Now, i64),
+        segments: &Segments,
+        (end, index): (Offset, usize),
+        snapshot: Option<Bytes>,
+        out: &mut LogEffects,
+    ) {
+        let base = segments[index].base;
+        let rebuilt = self.rebuilt.clone().filter(|(offset, _)| *offset == base);
+        match rebuilt.map(|(_, snapshot)| snapshot).or(snapshot) {
+            Some(snapshot) if base == end => self.ready = Some((end, snapshot)),
+            None if index > 0 => {
+                self.read(segments, end, index - 1, Stage::Snapshot(Box::default()), out);
+            }
+            snapshot => {
+                let states = snapshot.and_then(|it| parse_snapshot(&it).ok()).unwrap_or_default();
+                let state = Producers::from_snapshot(base, states, now.wall_ms, expiration_ms);
+                self.replay_from(segments, end, index, state, out);
+            }
+        }
     }
 
     fn replay_from(
@@ -186,7 +212,7 @@ impl UploadLoader {
                 let position = u64::from(segment.time_entries - 1) * TIME_ENTRY_BYTES as u64;
                 (segments.file(index, names::TIME_INDEX), (position, TIME_ENTRY_BYTES as u32))
             }
-            Stage::Snapshot => (segments.file(index, names::SNAPSHOT), (0, SNAPSHOT_BYTES_MAX)),
+            Stage::Snapshot(it) => (segments.file(index, names::SNAPSHOT), it.0.next_read()),
             Stage::Replay(it) => {
                 (segments.log_of(segment), it.0.next_read().expect("batches remain"))
             }

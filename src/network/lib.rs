@@ -43,7 +43,6 @@ pub use budget::RequestMemory;
 pub use class::{Class, Role};
 pub use client_stats::{
     BusyClient, ClientInterval, ClientName, ClientTable, Counter, Counts, ThrottledClient,
-    pattern as client_id_pattern,
 };
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};

@@ -33,6 +33,8 @@ pub struct NodePlan {
     /// The limit on dirty bytes per log directory. Without it, a slow disk would fill the page
     /// cache until the kernel's dirty limit stalls a core's writes to every disk.
     pub dirty_bytes_max: u64,
+    /// The memory for producer state, beyond which producers expire early.
+    pub producer_bytes_max: usize,
     /// The directory of the metadata log.
     pub metadata_directory: PathBuf,
     /// The id of that directory.
@@ -110,6 +112,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         host_memory_bytes: plan.host_memory_bytes,
         log_directories: plan.log_directories.len(),
         dirty_bytes_max: plan.dirty_bytes_max,
+        producer_bytes_max: plan.producer_bytes_max,
     });
     budgets.recorder = plan.recorder.clone();
     let budgets = Arc::new(budgets);

@@ -162,6 +162,28 @@ pub fn crc_of(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
+/// [`crc_of`] for bytes that arrive in parts.
+#[derive(Debug)]
+pub struct Crc(Digest);
+
+impl Default for Crc {
+    fn default() -> Self {
+        Self(Digest::new(CrcAlgorithm::Crc32Iscsi))
+    }
+}
+
+impl Crc {
+    /// Adds the next part.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// The CRC of all parts so far.
+    pub fn value(&self) -> u32 {
+        self.0.finalize() as u32
+    }
+}
+
 /// The CRC of a batch with this header and these records.
 ///
 /// At every batch size, rehashing the records is cheaper than combining two CRCs.

@@ -32,7 +32,7 @@ mod stored;
 mod validation;
 mod zstandard;
 
-pub use batch::{Batch, MaxTimestamp, Stamp, crc_of};
+pub use batch::{Batch, Crc, MaxTimestamp, Stamp, crc_of};
 pub use builder::{BatchBuilder, NewRecord};
 pub use codec::{
     Codec, Compression, GZIP_LEVEL_DEFAULT, ZSTD_LEVEL_DEFAULT, ZSTD_LEVEL_MAX, ZSTD_LEVEL_MIN,

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod latency;
+mod producers;
 mod storage;
 mod systemd;
 
@@ -68,6 +69,9 @@ fn check(
         systemd::check(file, &paths, &mut report);
     }
     if let Ok(prepared) = &prepared {
+        if config.roles.broker {
+            producers::check(&config, prepared.plan.producer_bytes_max, &mut report);
+        }
         latency::check(&prepared.layout, &mut report);
         listeners(&prepared.plan, is_running, &mut report);
         prepared.store.iter().for_each(|store| object_store(store, &mut report));

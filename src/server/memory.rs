@@ -22,6 +22,13 @@ const BUDGET_BYTES_PER_SHARD: u64 = 32 << 20;
 const ASSUMED_BYTES: u64 = 2 << 30;
 /// Dirty pages may take a tenth of the memory, the default `vm.dirty_background_ratio`.
 const DIRTY_SHARE: u64 = 10;
+/// Producer state may take an eighth of the memory before producers expire early.
+const PRODUCER_SHARE: u64 = 8;
+
+/// The node's memory for producer state.
+pub(crate) fn producer_bytes_max() -> usize {
+    usize::try_from(memory_bytes() / PRODUCER_SHARE).unwrap_or(usize::MAX)
+}
 
 /// The limit on dirty bytes per log directory.
 pub(crate) fn dirty_bytes_max(directories: usize) -> u64 {

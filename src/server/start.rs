@@ -76,6 +76,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         cluster_id: "".into(),
         log_directories: Arc::new([]),
         dirty_bytes_max: memory::dirty_bytes_max(config.log_dirs.len()),
+        producer_bytes_max: memory::producer_bytes_max(),
         metadata_directory: PathBuf::from(&config.metadata_log_dir),
         metadata_directory_id: Uuid::ZERO,
         listeners: listeners.broker.into(),

@@ -32,7 +32,7 @@ pub struct AppendPartition {
     pub needs_all: bool,
     /// Set if the request has a transactional id.
     pub transaction: Option<Arc<Transaction>>,
-    /// Set only for a first sequence or after a refusal, so that other batches copy nothing.
+    /// Set only for a first sequence, so that other batches copy nothing.
     pub origin: Option<Box<ProducerOrigin>>,
 }
 

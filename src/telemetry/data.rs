@@ -255,6 +255,12 @@ summable! {
         isr_expands,
         /// The unexpired producer ids of all logs.
         producer_ids,
+        /// An estimate of their memory.
+        producer_bytes,
+        /// The node's budget for that. Only the primary shard reports it.
+        producer_bytes_max,
+        /// Producers that the node has expired to stay within it, likewise.
+        producers_expired_early,
         /// Batches of new producers that were refused at a partition's limit.
         producer_refusals,
         /// Leaders with a transaction that should have timed out.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 const APPLICATIONS_MAX: usize = 16;
 
-/// The used share of the limit in the fullest partition of each application. A partition belongs to
-/// the application that has created most of its ids.
+/// The used share of the limit in the fullest partition of each application. An application is a
+/// principal, and a partition belongs to the one that has created most of its ids.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerIdUsage {
     /// The highest shares.

@@ -254,6 +254,7 @@ impl Node for RealNode {
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),
             dirty_bytes_max: self.limits.dirty_bytes_max,
+            producer_bytes_max: 256 << 20,
             data_cores: self.cores.min(self.data_shards.into()),
             metadata_directory: log_directories[0].path.clone(),
             metadata_directory_id: log_directories[0].id,

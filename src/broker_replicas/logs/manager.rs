@@ -390,7 +390,11 @@ impl LogManager {
     }
 
     pub fn expire_producers(&mut self) {
-        self.retention.expire_producers();
+        self.retention.producers.expire();
+    }
+
+    pub fn measure_producers(&mut self, now: Instant) {
+        self.retention.producers.measure(now);
     }
 
     pub fn release_caches(&mut self, setup: &Setup) {

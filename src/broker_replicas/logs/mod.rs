@@ -11,6 +11,7 @@ mod group_commit;
 mod log_set;
 mod managed_log;
 mod manager;
+mod producer_expiry;
 mod retention;
 mod scheduler;
 mod segment_checkpoints;

@@ -5,6 +5,7 @@ use base::{Duration, Instant, SharedMemory, SortedSet, Token};
 use io_api::Tunable;
 
 use super::log_set::LogSet;
+use super::producer_expiry::ProducerExpiry;
 use super::scheduler::FileWorkPacer;
 use crate::context::Context;
 use crate::setup::Setup;
@@ -24,7 +25,7 @@ const FOLLOW_UP_PAUSES: [u64; 5] = [1, 2, 4, 8, 16];
 #[derive(Debug)]
 pub(super) struct Retention {
     segments: Option<usize>,
-    producers: Option<usize>,
+    pub(super) producers: ProducerExpiry,
     caches: Option<usize>,
     /// The logs that lack timestamps leave the scan, so that a slow disk does not stop it.
     loads: FileWorkPacer<()>,
@@ -43,7 +44,7 @@ impl Retention {
         let slots = setup.budgets.logs.disks.iter().map(|it| it.timestamp_loads.clone()).collect();
         Self {
             segments: None,
-            producers: None,
+            producers: ProducerExpiry::new(setup),
             caches: None,
             loads: FileWorkPacer::new(LOADING_MAX.count(setup.tuning), slots),
             waiting: SortedSet::new(),
@@ -63,12 +64,7 @@ impl Retention {
 
     #[inline]
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.poll_at, self.follow_up_at])
-    }
-
-    /// Starts a scan for expired producers, unless one is running.
-    pub(super) fn expire_producers(&mut self) {
-        self.producers.get_or_insert(0);
+        Instant::earliest([self.poll_at, self.follow_up_at, self.producers.next_timer()])
     }
 
     /// Starts a scan for unused caches, if over half of the node's `memory` for them is lent.
@@ -79,7 +75,7 @@ impl Retention {
     }
 
     pub(super) fn is_scanning(&self) -> bool {
-        self.segments.is_some() || self.producers.is_some() || self.caches.is_some()
+        self.segments.is_some() || self.producers.is_scanning() || self.caches.is_some()
     }
 
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) {
@@ -101,13 +97,7 @@ impl Retention {
             self.follow_up_at = pause.map(|it| cx.now.mono + Duration::from_secs(it));
             self.follow_ups += 1;
         }
-        if let Some(from) = self.producers {
-            self.producers =
-                logs.scan(from, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
-                    logs[token].guard_expiry(cx.expiry_guard());
-                    logs[token].expire_producers(cx.now)
-                });
-        }
+        self.producers.advance(cx, logs);
         if let Some(from) = self.caches {
             let count = LOGS_PER_TURN.count(cx.setup.tuning);
             self.caches = logs.scan(from, count, |logs, token| logs[token].release_unused_caches());

@@ -66,6 +66,7 @@ impl TestShard {
             host_memory_bytes: 1 << 30,
             log_directories: 2,
             dirty_bytes_max: DIRTY_BYTES_MAX,
+            producer_bytes_max: 256 << 20,
         });
         let setup = Setup {
             budgets: Arc::new(budgets),

@@ -61,6 +61,11 @@ impl Census {
         report.replicas.isr_shrinks = self.isr_shrinks;
         report.replicas.isr_expands = self.isr_expands;
         report.replicas.producer_refusals = self.producer_refusals;
+        if cx.setup.is_primary() {
+            let node = &cx.setup.budgets.producer_memory;
+            report.replicas.producer_bytes_max = node.bytes.limit() as u64;
+            report.replicas.producers_expired_early = node.expired_early();
+        }
         true
     }
 
@@ -134,6 +139,7 @@ fn describe_producers(
         return;
     }
     report.replicas.producer_ids += ids as u64;
+    report.replicas.producer_bytes += log.producer_bytes() as u64;
     if partition.is_leader() {
         let (ratio, application) = partition.producer_limit.describe(log.writer_count());
         report.producer_ids.add(application, ratio);

@@ -199,6 +199,8 @@ impl Operations {
             }
             Operation::DescribeProducers(_) => {
                 let producers = logs[partitions.replica(logs, key)?].producers();
+                // No response can list more. The open transactions come first.
+                let producers = producers.take(base::wire::ARRAY_ELEMENTS_MAX);
                 Some(OperationOutput::DescribeProducers(producers.map(describe).collect()))
             }
             Operation::VerifyLog(check) => {

@@ -1,46 +1,40 @@
-//! A leader's limit on the producer ids of a partition (decision 0095).
-//!
-//! Below the limit, every producer is admitted. Above it is a reserve, which is closed to the
-//! applications that have created many ids. The fuller the reserve, the wider the groups of clients
-//! that count as one application.
+//! Which principals create a led partition's producer ids: the warning that names the main one,
+//! and the refusals at a limit that the operator has set (decision 0095).
 
-mod application;
-mod heavy_hitters;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, TopicPartition};
-use commitlog::PRODUCERS_MAX;
+use base::{Duration, Instant, SortedMap, TopicPartition};
 use records::Batch;
 use shard_messages::ProducerOrigin;
 
-use self::application::{Application, GROUPINGS, across_hosts};
-use self::heavy_hitters::HeavyHitters;
 use crate::logs::ManagedLog;
 
-/// The limit divided by this is the size of the reserve.
-const RESERVE_DIVISOR: usize = 4;
-/// Likewise, the number of ids from which new ones are attributed.
+/// Without a limit, this number of ids takes its place in warnings and metrics.
+const DEFAULT_SCALE: usize = 400_000;
+/// The limit divided by this is the number of ids from which new ones are attributed, and the
+/// number that a principal must create before it is named.
 const ATTRIBUTION_DIVISOR: usize = 40;
-/// Likewise, the number from which the main application is named.
+/// Likewise, the number of ids from which the main principal is named.
 const WARNING_DIVISOR: usize = 10;
-/// Likewise, the ids that any application may create. A new leader grants them again.
-const ALLOWANCE_DIVISOR: usize = 400;
-const ALLOWANCE_MIN: usize = 5;
-/// Likewise, the ids that offenders still get per `producer.id.expiration.ms`, so that a corrected
-/// application can start.
+/// Likewise, the ids that each principal may create even in a full partition.
+const ALLOWANCE_DIVISOR: usize = 10;
+/// Likewise, the ids that refused principals still get per `producer.id.expiration.ms`, so that a
+/// corrected application can start.
 const TRICKLE_DIVISOR: usize = 50;
-/// An application is no offender if another has created this many times more ids.
-const OFFENDER_RATIO: usize = 16;
-/// Thousands of partitions can have the same offender.
+/// A count is too low by at most all new ids divided by this, and is never too high.
+const PRINCIPALS_MAX: usize = 128;
+/// How much of a principal or client id is shown.
+const TEXT_BYTES_MAX: usize = 256;
+/// Thousands of partitions can have the same source.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(super) struct ProducerLimit {
-    limit: usize,
-    /// Only a partition with many ids has one. It takes about 100 KB at most.
+    limit: Option<usize>,
+    /// Only a partition with many ids has one.
     ledger: Option<Box<Ledger>>,
 }
 
@@ -55,26 +49,25 @@ struct Usage<'a> {
 /// Who has created the recent ids. Its counts halve twice per expiration time.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// By grouping.
-    counts: [HeavyHitters; GROUPINGS.len()],
-    total: usize,
+    /// A Misra-Gries summary, by the principal's type and name.
+    counts: SortedMap<String, usize>,
     halved_at: Instant,
-    /// The application that has created the most.
-    suspect: Option<Arc<str>>,
-    /// When an offender was first refused, or last admitted after that.
+    /// The main source's key in `counts`, and its label.
+    main: Option<(String, Arc<str>)>,
+    /// When a producer was first refused, or last admitted as an exception.
     trickled_at: Option<Instant>,
     next_warning: Instant,
     next_refusal_warning: Instant,
 }
 
 impl ProducerLimit {
-    /// Applies `corelane.partition.max.producer.ids`.
+    /// Applies `corelane.partition.max.producer.ids`, which is −1 for no limit.
     pub(super) fn set(&mut self, limit: i32) {
-        self.limit = limit.unsigned_abs() as usize;
-        debug_assert!(self.limit + self.limit / RESERVE_DIVISOR <= PRODUCERS_MAX);
+        self.limit = usize::try_from(limit).ok();
     }
 
-    /// Admits a batch that is about to be appended, or returns the message for its client.
+    /// Admits a batch that is about to be appended, or returns the message for its client. Only a
+    /// batch that starts a sequence has an `origin`. Any other continues an existing producer.
     #[inline(always)]
     pub(super) fn check(
         &mut self,
@@ -83,16 +76,18 @@ impl ProducerLimit {
         batch: &Batch,
         origin: Option<&ProducerOrigin>,
     ) -> Result<(), String> {
-        if origin.is_none() && log.writer_count() < self.limit {
-            return Ok(());
-        }
-        self.check_if_new(now, log, batch, origin)
+        origin.map_or(Ok(()), |origin| self.check_if_new(now, log, batch, origin))
     }
 
-    /// The share of the limit that `ids` use, and the application that has created most of them.
+    /// The share of the limit that `ids` use, and the principal that has created most of them.
     pub(super) fn describe(&self, ids: usize) -> (f64, Option<&Arc<str>>) {
-        let ledger = self.ledger.as_ref().filter(|_| ids >= self.limit / WARNING_DIVISOR);
-        (ids as f64 / self.limit.max(1) as f64, ledger.and_then(|it| it.suspect.as_ref()))
+        let ledger = self.ledger.as_ref().filter(|_| ids >= self.scale() / WARNING_DIVISOR);
+        let main = ledger.and_then(|it| it.main.as_ref()).map(|(_, label)| label);
+        (ids as f64 / self.scale() as f64, main)
+    }
+
+    fn scale(&self) -> usize {
+        self.limit.unwrap_or(DEFAULT_SCALE).max(1)
     }
 
     #[cold]
@@ -102,10 +97,9 @@ impl ProducerLimit {
         now: Instant,
         log: &ManagedLog,
         batch: &Batch,
-        origin: Option<&ProducerOrigin>,
+        origin: &ProducerOrigin,
     ) -> Result<(), String> {
-        let header = batch.header();
-        if !header.has_producer_id() || log.has_writer(header.producer_id) {
+        if log.has_writer(batch.header().producer_id) {
             return Ok(());
         }
         let expiration = base::millis(log.config().log.producer_id_expiration_ms);
@@ -117,17 +111,22 @@ impl ProducerLimit {
         &mut self,
         now: Instant,
         usage: Usage<'_>,
-        origin: Option<&ProducerOrigin>,
+        origin: &ProducerOrigin,
     ) -> Result<(), String> {
-        let (limit, Usage { partition, ids, expiration }) = (self.limit, usage);
-        if ids < limit / ATTRIBUTION_DIVISOR {
+        let (scale, Usage { partition, ids, expiration }) = (self.scale(), usage);
+        if ids < scale / ATTRIBUTION_DIVISOR {
             self.ledger = None;
             return Ok(());
         }
         let new = || Box::new(Ledger { halved_at: now, ..Ledger::default() });
-        let (ledger, application) = (self.ledger.get_or_insert_with(new), Application::of(origin));
+        let ledger = self.ledger.get_or_insert_with(new);
+        let principal = format!("{}:{}", &*origin.principal.kind, &*origin.principal.name);
         ledger.age(now, expiration / 2);
-        if let Some(refused) = ledger.refusal(now, limit, usage, &application) {
+        if let Some(limit) = self.limit.filter(|limit| ids >= *limit)
+            && ledger.count_of(&principal) >= limit.div_ceil(ALLOWANCE_DIVISOR)
+            && !ledger.trickles(now, expiration / (limit / TRICKLE_DIVISOR).max(1) as u32)
+        {
+            let refused = shown(&principal);
             if is_due(now, &mut ledger.next_refusal_warning) {
                 tracing::warn!(
                     %partition, ids, limit,
@@ -139,13 +138,16 @@ impl ProducerLimit {
                  refuses new producers of {refused}"
             ));
         }
-        ledger.count(limit, &application);
-        if let Some(suspect) = ledger.suspect.as_ref().filter(|_| ids >= limit / WARNING_DIVISOR)
+        ledger.count(&principal, scale / ATTRIBUTION_DIVISOR);
+        if let Some((_, main)) = ledger.main.as_ref().filter(|(key, _)| *key == principal)
+            && ids >= scale / WARNING_DIVISOR
             && is_due(now, &mut ledger.next_warning)
         {
+            let (client_id, host) = (shown(&origin.client_id), origin.host);
             tracing::warn!(
-                %partition, ids, limit,
-                "many producer ids come from {suspect}; that application should reuse its producers"
+                %partition, ids,
+                "many producer ids come from {main}, most recently from client id '{client_id}' \
+                 on {host}"
             );
         }
         Ok(())
@@ -153,64 +155,52 @@ impl ProducerLimit {
 }
 
 impl Ledger {
+    fn count_of(&self, principal: &str) -> usize {
+        self.counts.get(principal).copied().unwrap_or(0)
+    }
+
     fn age(&mut self, now: Instant, half_life: Duration) {
         let halvings = now.since(self.halved_at).as_nanos() / half_life.as_nanos().max(1);
         if halvings > 0 {
-            let halvings = halvings.min(31) as u32;
-            self.counts.iter_mut().for_each(|counts| counts.reduce(|count| count >> halvings));
-            (self.total, self.halved_at) = (self.total >> halvings, now);
+            self.reduce(|count| count >> halvings.min(31));
+            self.halved_at = now;
         }
     }
 
-    /// Describes who is refused, if that includes `application`.
-    fn refusal(
-        &mut self,
-        now: Instant,
-        limit: usize,
-        usage: Usage<'_>,
-        application: &Application<'_>,
-    ) -> Option<String> {
-        let widest = usage.ids.checked_sub(limit)? * GROUPINGS.len() / (limit / RESERVE_DIVISOR);
-        if widest >= GROUPINGS.len() {
-            return Some("all applications".to_owned());
-        }
-        let is_large = |index: usize| {
-            let counts = &self.counts[index];
-            // The ids that are too scattered for this grouping may all be one application's.
-            let largest = counts.highest().max(self.total.saturating_sub(counts.sum()));
-            let threshold = allowance(limit).max(largest / OFFENDER_RATIO);
-            counts.get(application.key(GROUPINGS[index])) >= threshold
-        };
-        // An offender on many hosts may be no larger on each than a small application is.
-        let index = (0..=widest).find(|it| is_large(*it) && is_large(across_hosts(*it)))?;
-        let interval = usage.expiration / (limit / TRICKLE_DIVISOR) as u32;
-        if now.since(*self.trickled_at.get_or_insert(now)) >= interval {
+    /// Whether a producer that would be refused is admitted. One is, per `interval`.
+    fn trickles(&mut self, now: Instant, interval: Duration) -> bool {
+        let is_due = now.since(*self.trickled_at.get_or_insert(now)) >= interval;
+        if is_due {
             self.trickled_at = Some(now);
-            return None;
         }
-        Some(application.describe(GROUPINGS[index]))
+        is_due
     }
 
-    /// The suspect is the narrowest group with a third of the ids. The counts have no names, so it
-    /// is named when it creates an id.
-    fn count(&mut self, limit: usize, application: &Application<'_>) {
-        self.total += 1;
-        for (grouping, counts) in GROUPINGS.into_iter().zip(&mut self.counts) {
-            counts.add(application.key(grouping));
+    /// A principal replaces the main one only with twice its count, because an alert starts again
+    /// whenever its label changes.
+    fn count(&mut self, principal: &str, named_from: usize) {
+        if self.counts.len() == PRINCIPALS_MAX && !self.counts.contains_key(principal) {
+            return self.reduce(|count| count - 1);
         }
-        let threshold = allowance(limit).max(self.total / 3);
-        match GROUPINGS.into_iter().zip(&self.counts).find(|it| it.1.highest() >= threshold) {
-            Some((grouping, it)) if it.get(application.key(grouping)) == it.highest() => {
-                self.suspect = Some(application.describe(grouping).into());
-            }
-            Some(_) => {}
-            None => self.suspect = None,
+        let count = self.count_of(principal) + 1;
+        self.counts.insert(principal.to_owned(), count);
+        let main_count = self.main.as_ref().map_or(0, |(key, _)| self.count_of(key));
+        if count >= named_from && count > 2 * main_count {
+            self.main = Some((principal.to_owned(), shown(principal).into()));
         }
+    }
+
+    fn reduce(&mut self, lower: impl Fn(usize) -> usize) {
+        self.counts.retain(|_, count| {
+            *count = lower(*count);
+            *count > 0
+        });
     }
 }
 
-fn allowance(limit: usize) -> usize {
-    ALLOWANCE_MIN.max(limit / ALLOWANCE_DIVISOR)
+/// A client's text, shortened and escaped.
+fn shown(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].escape_debug().to_string()
 }
 
 fn is_due(now: Instant, next: &mut Instant) -> bool {

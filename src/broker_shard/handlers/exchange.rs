@@ -15,7 +15,6 @@ use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId
 use broker_codecs::Encoder;
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
-use broker_replicas::origin_requests::OriginRequests;
 use broker_replicas::rejections::Rejections;
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
@@ -66,7 +65,6 @@ pub struct Caches {
     pub listings: Rc<()>,
     /// Batches that reached no owner, by connection and by a hash of their partition.
     pub(super) rejections: Rejections<SocketId, u64>,
-    pub(super) origin_requests: OriginRequests<SocketId>,
     pub(super) replica_polls: ReplicaPolls,
     pub share_sessions: ShareSessions,
     pub topic_creator: TopicCreator,

@@ -98,7 +98,6 @@ impl Handlers {
             sessions: Sessions::new(fetch_cache, implicit, setup.shard, random.fork("sessions")),
             listings: Default::default(),
             rejections: Default::default(),
-            origin_requests: Default::default(),
             replica_polls: Default::default(),
             share_sessions: Default::default(),
             topic_creator: topic_creator::TopicCreator::new(setup.tuning),

@@ -8,6 +8,9 @@ use crate::lifecycle::{LogState, Operation, TruncationPlan};
 use crate::segment_checkpoint::{CheckpointName, Draft, SegmentCheckpoint, StoredEntries};
 use crate::step::LogEffects;
 
+/// A checkpoint is formatted in one turn, which more producers would make too long.
+const CHECKPOINTED_PRODUCERS_MAX: usize = 100_000;
+
 impl Log {
     /// The bytes of the active segment that a recovery would have to validate.
     pub fn unverified_bytes(&self) -> u32 {
@@ -22,6 +25,11 @@ impl Log {
     #[inline]
     pub fn producer_count(&self) -> usize {
         self.producers.count()
+    }
+
+    /// An estimate of the memory that the producers take.
+    pub fn producer_bytes(&self) -> usize {
+        self.producers.bytes()
     }
 
     /// The number of producers that have written more than transaction markers.
@@ -41,6 +49,7 @@ impl Log {
         self.lifecycle.is_idle()
             && self.checkpoints.is_idle()
             && self.unverified_bytes() > 0
+            && self.producers.count() <= CHECKPOINTED_PRODUCERS_MAX
             && self.sealer.oldest().is_none()
             && self.epochs.is_persisted()
             && self.appender.accepts_batches()

@@ -6,6 +6,7 @@ use io_api::{FileOutcome, IoErrorKind, IoResult};
 use super::{Handled, Log};
 use crate::cleaner::{Cleanable, Cleaner, CleanerContext, CleanerError, CleaningLimits};
 use crate::lifecycle::{Deletion, LogState};
+use crate::producers::{Expiry, ExpiryProgress};
 use crate::retention::{self, Limits};
 use crate::segment::Segment;
 use crate::step::{LogEffects, LogEvent, ignore_missing};
@@ -178,9 +179,20 @@ impl Log {
             && rolled.iter().any(Segment::lacks_timestamp)
     }
 
-    /// Expires idle producers. Call it every `producer.id.expiration.check.interval.ms`.
-    pub fn expire_producers(&mut self, now: Now) {
-        self.producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
+    /// Runs a slice of the check that expires idle producers, and subtracts the producers that it
+    /// visits from `budget`. Run a whole check every `producer.id.expiration.check.interval.ms`.
+    ///
+    /// With `early_before_ms`, those that last wrote before that time expire too, unless they have
+    /// an open transaction or have written within [`crate::RETRY_WINDOW_MS`].
+    pub fn expire_producers(
+        &mut self,
+        now: Now,
+        early_before_ms: Option<i64>,
+        budget: &mut usize,
+    ) -> ExpiryProgress {
+        let now_ms = self.expiry.earliest_ms(now);
+        let expiration_ms = self.config.producer_id_expiration_ms;
+        self.producers.expire_slice(Expiry { now_ms, expiration_ms, early_before_ms }, budget)
     }
 
     pub(super) fn can_roll(&self) -> bool {

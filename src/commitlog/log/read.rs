@@ -284,7 +284,8 @@ impl Log {
         self.producers.check(header)
     }
 
-    /// The state of every producer, in no particular order.
+    /// The state of every producer. Those with an open transaction precede the idle ones, which
+    /// follow from the highest id down.
     pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
         self.producers.states()
     }

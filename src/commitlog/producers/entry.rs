@@ -102,7 +102,7 @@ pub(super) enum Before {
     Entry(Box<Entry>),
 }
 
-/// A producer in memory: 160 bytes, whatever it does.
+/// An active producer in memory: 160 bytes, whatever it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The first `count` are valid, oldest first.
@@ -303,15 +303,18 @@ impl Entry {
         }
     }
 
-    pub(super) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.transaction_start < 0 && now_ms.saturating_sub(self.written_ms) >= expiration_ms
+    pub(super) fn last_timestamp(&self) -> i64 {
+        self.last_timestamp
     }
 
-    /// The offset of its last record, if Kafka would expire it because of that record's timestamp.
-    pub(super) fn backdated_at(&self, now_ms: i64, expiration_ms: i64) -> Option<Offset> {
-        let is_old = now_ms.saturating_sub(self.last_timestamp) >= expiration_ms;
-        (self.transaction_start < 0 && is_old)
-            .then(|| self.last().map_or(Offset(-1), |span| span.last_offset))
+    /// Whether [`Self::state`] has all that is known about its batches.
+    pub(super) fn fits_snapshot(&self) -> bool {
+        self.count <= 1 && self.last().is_none_or(|span| span.timestamp == self.last_timestamp)
+    }
+
+    /// Whether it knows more than it would if it were loaded from a snapshot.
+    pub(super) fn exceeds_snapshot(&self) -> bool {
+        !self.fits_snapshot() || (self.is_writer && self.count == 0)
     }
 
     pub(super) fn transaction_start(&self) -> Option<Offset> {
@@ -323,11 +326,6 @@ impl Entry {
         let start = self.transaction_start();
         self.transaction_start = -1;
         start
-    }
-
-    /// The earlier of its last write and its last timestamp, unless it has an open transaction.
-    pub(super) fn idle_since(&self) -> Option<i64> {
-        (self.transaction_start < 0).then_some(self.last_timestamp.min(self.written_ms))
     }
 
     fn last(&self) -> Option<&Span> {

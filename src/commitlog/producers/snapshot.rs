@@ -1,17 +1,21 @@
 //! The format of a `.snapshot` file.
 
-use base::wire::{Message, Reader};
+use base::wire::{DecodeError, Reader};
 use base::{Offset, ProducerEpoch, ProducerId};
-use bytes::Bytes;
-use records::files::ProducerSnapshot;
-use records::files::producer_snapshot::ProducerEntry;
+use bytes::{BufMut, Bytes};
+use records::Crc;
 
 use super::entry::ProducerState;
 
+/// The bytes before the entries: the version, the CRC and the number of entries.
+pub const SNAPSHOT_HEADER_BYTES: usize = 10;
+pub(super) const ENTRY_BYTES: usize = 46;
+/// The entries that are read or written at a time.
+pub(super) const SLICE_ENTRIES: usize = 8_192;
 /// The version that is written and read, in the first two bytes.
 const VERSION: i16 = 1;
 /// The position of the CRC, which covers the bytes after it.
-const CRC_AT: std::ops::Range<usize> = 2..6;
+pub(super) const CRC_AT: std::ops::Range<usize> = 2..6;
 
 /// Why a producer snapshot is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,22 +33,73 @@ pub enum BadSnapshot {
     },
     /// The bytes end too early.
     #[error("truncated: {0}")]
-    Short(base::wire::DecodeError),
+    Short(#[from] DecodeError),
+}
+
+/// Parses a snapshot in slices. The entries have no limit, unlike the array of a message.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotReader {
+    position: u64,
+    entries_left: usize,
+    stored_crc: u32,
+    crc: Crc,
+}
+
+impl SnapshotReader {
+    /// The position and length of the next slice.
+    pub(crate) fn next_read(&self) -> (u64, u32) {
+        let header_bytes = if self.position == 0 { SNAPSHOT_HEADER_BYTES } else { 0 };
+        (self.position, (header_bytes + SLICE_ENTRIES * ENTRY_BYTES) as u32)
+    }
+
+    /// The size of the unread entries, if the header is correct.
+    pub(crate) fn bytes_left(&self) -> usize {
+        self.entries_left * ENTRY_BYTES
+    }
+
+    /// Takes the result of [`Self::next_read`], and returns whether the file has ended. Only then
+    /// are the producers that `each` has received known to be valid.
+    pub(crate) fn feed(
+        &mut self,
+        bytes: &Bytes,
+        each: impl FnMut(ProducerState),
+    ) -> Result<bool, BadSnapshot> {
+        let is_last = bytes.len() < self.next_read().1 as usize;
+        self.parse(bytes, is_last, each).map(|()| is_last)
+    }
+
+    fn parse(
+        &mut self,
+        bytes: &Bytes,
+        is_last: bool,
+        mut each: impl FnMut(ProducerState),
+    ) -> Result<(), BadSnapshot> {
+        let (mut reader, mut covered_from) = (Reader::new(bytes.clone()), 0);
+        if self.position == 0 {
+            (self.stored_crc, self.entries_left) = read_header(&mut reader)?;
+            covered_from = CRC_AT.end;
+        }
+        self.crc.update(&bytes[covered_from..]);
+        self.position += bytes.len() as u64;
+        while self.entries_left > 0 && (is_last || reader.remaining() > 0) {
+            each(read_entry(&mut reader)?);
+            self.entries_left -= 1;
+        }
+        let (found, computed) = (self.stored_crc, self.crc.value());
+        if is_last && found != computed {
+            return Err(BadSnapshot::Crc { found, computed });
+        }
+        Ok(())
+    }
 }
 
 /// The bytes of a snapshot.
-///
-/// # Panics
-/// With more producers than an array of a message can have (a million).
 pub fn format_snapshot(mut states: Vec<ProducerState>) -> Bytes {
     let buckets = buckets_of(states.len());
     states.sort_unstable_by_key(|state| (bucket_of(state.producer_id, buckets), state.producer_id));
-    let producer_entries = states.iter().map(entry_of).collect();
-    let snapshot = ProducerSnapshot { producer_entries, ..ProducerSnapshot::default() };
-    let bytes = snapshot
-        .to_bytes_after(&VERSION.to_be_bytes(), VERSION)
-        .expect("a log's producers fit an array");
-    let mut bytes = Vec::from(bytes);
+    let mut bytes = header(states.len());
+    bytes.reserve_exact(states.len() * ENTRY_BYTES);
+    states.iter().for_each(|state| put_entry(&mut bytes, state));
     let crc = records::crc_of(&bytes[CRC_AT.end..]);
     bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     Bytes::from(bytes)
@@ -55,45 +110,57 @@ pub fn format_snapshot(mut states: Vec<ProducerState>) -> Bytes {
 /// # Errors
 /// See [`BadSnapshot`].
 pub fn parse_snapshot(bytes: &Bytes) -> Result<Vec<ProducerState>, BadSnapshot> {
-    let mut reader = Reader::new(bytes.clone());
-    let version = reader.i16().map_err(BadSnapshot::Short)?;
-    if version != VERSION {
-        return Err(BadSnapshot::Version(version));
-    }
-    let snapshot = ProducerSnapshot::decode(&mut reader, version).map_err(BadSnapshot::Short)?;
-    let (found, computed) = (snapshot.crc, records::crc_of(&bytes[CRC_AT.end..]));
-    if found != computed {
-        return Err(BadSnapshot::Crc { found, computed });
-    }
-    Ok(snapshot.producer_entries.iter().map(state_of).collect())
+    let mut states = Vec::with_capacity(bytes.len() / ENTRY_BYTES);
+    SnapshotReader::default().parse(bytes, true, |state| states.push(state))?;
+    Ok(states)
 }
 
-fn entry_of(state: &ProducerState) -> ProducerEntry {
-    ProducerEntry {
-        producer_id: state.producer_id.0,
-        epoch: state.producer_epoch.0,
-        last_sequence: state.last_sequence,
-        last_offset: state.last_offset.0,
-        offset_delta: state.offset_delta,
-        timestamp: state.last_timestamp,
-        coordinator_epoch: state.coordinator_epoch,
-        current_txn_first_offset: state.transaction_start.map_or(-1, |offset| offset.0),
-        ..ProducerEntry::default()
+/// The number of producers in a snapshot that starts with `header`. The CRC is not checked.
+///
+/// # Errors
+/// See [`BadSnapshot`].
+pub fn count_snapshot(header: Bytes) -> Result<usize, BadSnapshot> {
+    Ok(read_header(&mut Reader::new(header))?.1)
+}
+
+/// Its CRC is still zero.
+pub(super) fn header(count: usize) -> Vec<u8> {
+    let mut bytes = VERSION.to_be_bytes().to_vec();
+    bytes.put_u32(0);
+    bytes.put_u32(count as u32);
+    bytes
+}
+
+/// Returns the CRC and the number of entries.
+fn read_header(reader: &mut Reader) -> Result<(u32, usize), BadSnapshot> {
+    match reader.i16()? {
+        VERSION => Ok((reader.u32()?, reader.u32()? as usize)),
+        version => Err(BadSnapshot::Version(version)),
     }
 }
 
-fn state_of(entry: &ProducerEntry) -> ProducerState {
-    let start = Offset(entry.current_txn_first_offset);
-    ProducerState {
-        producer_id: ProducerId(entry.producer_id),
-        producer_epoch: ProducerEpoch(entry.epoch),
-        last_sequence: entry.last_sequence,
-        last_offset: Offset(entry.last_offset),
-        offset_delta: entry.offset_delta,
-        last_timestamp: entry.timestamp,
-        coordinator_epoch: entry.coordinator_epoch,
-        transaction_start: (start.0 >= 0).then_some(start),
-    }
+pub(super) fn put_entry(bytes: &mut Vec<u8>, state: &ProducerState) {
+    bytes.put_i64(state.producer_id.0);
+    bytes.put_i16(state.producer_epoch.0);
+    bytes.put_i32(state.last_sequence);
+    bytes.put_i64(state.last_offset.0);
+    bytes.put_i32(state.offset_delta);
+    bytes.put_i64(state.last_timestamp);
+    bytes.put_i32(state.coordinator_epoch);
+    bytes.put_i64(state.transaction_start.map_or(-1, |offset| offset.0));
+}
+
+fn read_entry(reader: &mut Reader) -> Result<ProducerState, DecodeError> {
+    Ok(ProducerState {
+        producer_id: ProducerId(reader.i64()?),
+        producer_epoch: ProducerEpoch(reader.i16()?),
+        last_sequence: reader.i32()?,
+        last_offset: Offset(reader.i64()?),
+        offset_delta: reader.i32()?,
+        last_timestamp: reader.i64()?,
+        coordinator_epoch: reader.i32()?,
+        transaction_start: Some(Offset(reader.i64()?)).filter(|start| start.0 >= 0),
+    })
 }
 
 /// How many buckets a Java hash map has that grew to `count` entries.

@@ -10,6 +10,7 @@ use io_api::IoErrorKind;
 use proptest::prelude::*;
 use records::{Batch, BatchBuilder, BatchHeader, Compression, NewRecord};
 
+use super::expiry::BACKDATED_MAX;
 use super::*;
 use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, clean, kafka_log};
 use crate::{Checkpoints, LogConfig};
@@ -25,11 +26,11 @@ fn fixture_config() -> LogConfig {
     LogConfig { segment_index_bytes: 64, index_interval_bytes: 512, ..LogConfig::default() }
 }
 
-fn snapshot_name(offset: i64) -> String {
+pub(super) fn snapshot_name(offset: i64) -> String {
     format!("{offset:020}.snapshot")
 }
 
-fn states_of(bench: &Bench) -> Vec<ProducerState> {
+pub(super) fn states_of(bench: &Bench) -> Vec<ProducerState> {
     let mut states: Vec<_> = bench.log.producers().collect();
     states.sort_by_key(|state| state.producer_id);
     states
@@ -43,7 +44,7 @@ fn kafka_states(offset: i64) -> Vec<ProducerState> {
     states
 }
 
-fn batch_of(
+pub(super) fn batch_of(
     base: Offset,
     producer: (i64, i16),
     sequence: i32,
@@ -61,12 +62,12 @@ fn batch_of(
     builder.build()
 }
 
-fn header_of(producer: (i64, i16), sequence: i32, records: usize) -> BatchHeader {
+pub(super) fn header_of(producer: (i64, i16), sequence: i32, records: usize) -> BatchHeader {
     *batch_of(Offset(0), producer, sequence, records, 0).header()
 }
 
 /// The result of a check, as a short word.
-fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
+pub(super) fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
     match checked {
         Ok(None) => "new".to_owned(),
         Ok(Some(earlier)) => format!("at {}", earlier.first_offset),
@@ -237,34 +238,11 @@ fn a_truncation_does_not_renew_the_producers_below_it() {
     bench.run();
     assert_eq!(states_of(&bench).len(), 1);
     bench.now.wall_ms += 100;
-    bench.log.expire_producers(bench.now);
+    bench.log.expire_producers(bench.now, None, &mut 100);
     assert_eq!(states_of(&bench), []);
 }
 
-#[test]
-fn a_replica_of_a_full_log_evicts_only_expired_producers() {
-    let (limit, template) = (PRODUCERS_MAX as i64, header_of((0, 0), 0, 1));
-    let header = |id, max_timestamp| {
-        let (producer_id, base_offset) = (ProducerId(id), Offset(id));
-        BatchHeader { producer_id, base_offset, max_timestamp, ..template }
-    };
-    let mut producers = Producers::default();
-    for id in 0..limit {
-        producers.replay(&header(id, 1_000), &Bytes::new());
-    }
-    let result = |producers: &Producers, id| verdict(producers.check(&header(id, 1_000)));
-    assert_eq!(result(&producers, 0), "at 0");
-    // The leader expires these as they come. This replica does not.
-    for id in limit..=ENTRIES_MAX as i64 {
-        producers.replay(&header(id, 5), &Bytes::new());
-    }
-    assert_eq!(producers.entries.len(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
-    assert_eq!(producers.states().filter(|it| it.last_timestamp == 1_000).count(), PRODUCERS_MAX);
-    producers.expire(2_000, 1_000);
-    assert_eq!(producers.count(), BACKDATED_MAX);
-}
-
-fn append_abort(producers: &mut Producers, id: i64, epoch: i16) {
+pub(super) fn append_abort(producers: &mut Producers, id: i64, epoch: i16) {
     let key = records::ControlKey::new(records::ControlType::Abort).write();
     let value = records::end_transaction_marker(0);
     let mut builder = BatchBuilder::new(Offset(0), Compression::None)
@@ -298,18 +276,6 @@ fn a_marker_fences_its_producer_without_making_it_a_writer() {
     let loaded = Producers::from_snapshot(Offset(1), producers.states().collect(), 0, 1);
     producers.expire(1, 1);
     assert_eq!([decoded, loaded, producers].map(|it| it.writer_count()), [1, 1, 0]);
-}
-
-#[test]
-fn a_flood_of_markers_evicts_no_writer() {
-    let mut producers = Producers::default();
-    producers.append(0, &header_of((0, 0), 0, 1), &Bytes::new());
-    append_abort(&mut producers, 1, 0);
-    let aborted = producers.entries[&ProducerId(1)];
-    producers.entries.extend((2..ENTRIES_MAX as i64).map(|id| (ProducerId(id), aborted)));
-    append_abort(&mut producers, i64::MAX, 0);
-    assert_eq!(producers.count(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
-    assert!(producers.is_writer(ProducerId(0)));
 }
 
 #[test]

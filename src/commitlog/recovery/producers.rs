@@ -9,9 +9,8 @@ use base::{Now, Offset};
 use io_api::{FileEffect, FileOutcome, FileRef, IoResult};
 
 use super::{Out, Progress, Recovery, STEP, Stage, found_bytes};
-use crate::atomic_file::AtomicFile;
 use crate::names;
-use crate::producers::SNAPSHOT_BYTES_MAX;
+use crate::producers::{Producers, SnapshotReader, SnapshotWriter};
 use crate::recovery_case::Case;
 use crate::scan::Scanner;
 
@@ -19,17 +18,17 @@ use crate::scan::Scanner;
 pub(super) enum ProducersStage {
     /// The newest snapshot up to `up_to` is read, as the initial state.
     Loading {
-        offset: Offset,
+        load: Box<SnapshotLoad>,
         up_to: Offset,
         then: Resume,
     },
     /// The snapshot at the base offset that the replay has reached is read.
     Crossing {
-        offset: Offset,
+        load: Box<SnapshotLoad>,
         then: Resume,
     },
     Writing {
-        file: AtomicFile,
+        file: SnapshotWriter,
         then: Resume,
     },
     Replaying(Box<Replay>),
@@ -52,6 +51,22 @@ pub(super) struct Replay {
     at: usize,
     log: FileRef,
     scanner: Scanner,
+}
+
+/// A snapshot that is read in slices.
+#[derive(Debug)]
+pub(super) struct SnapshotLoad {
+    offset: Offset,
+    file: FileRef,
+    reader: SnapshotReader,
+    producers: Producers,
+}
+
+impl SnapshotLoad {
+    fn read_next(&self, out: &mut Out) {
+        let (position, length) = self.reader.next_read();
+        out.push(FileEffect::Read { token: STEP, file: self.file.clone(), position, length });
+    }
 }
 
 impl Recovery {
@@ -118,16 +133,18 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         match stage {
-            ProducersStage::Loading { offset, up_to, then } => {
-                match self.on_snapshot(now, offset, outcome)? {
-                    true => self.resume(now, then, out),
-                    false => self.load_snapshot(now, up_to, then, out),
+            ProducersStage::Loading { mut load, up_to, then } => {
+                match self.on_snapshot(now, &mut load, outcome, out)? {
+                    None => self.wait_in(ProducersStage::Loading { load, up_to, then }),
+                    Some(true) => self.resume(now, then, out),
+                    Some(false) => self.load_snapshot(now, up_to, then, out),
                 }
             }
-            ProducersStage::Crossing { offset, then } => {
-                match self.on_snapshot(now, offset, outcome)? {
-                    true => self.resume(now, then, out),
-                    false => self.write_snapshot(now, offset, then, out),
+            ProducersStage::Crossing { mut load, then } => {
+                match self.on_snapshot(now, &mut load, outcome, out)? {
+                    None => self.wait_in(ProducersStage::Crossing { load, then }),
+                    Some(true) => self.resume(now, then, out),
+                    Some(false) => self.write_snapshot(now, load.offset, then, out),
                 }
             }
             ProducersStage::Writing { mut file, then } => {
@@ -169,8 +186,8 @@ impl Recovery {
         if !self.rebuild.found.contains(&base) {
             return self.write_snapshot(now, base, then, out);
         }
-        self.read_snapshot(base, out);
-        self.wait_in(ProducersStage::Crossing { offset: base, then })
+        let load = self.read_snapshot(base, out);
+        self.wait_in(ProducersStage::Crossing { load, then })
     }
 
     fn resume(&mut self, now: Now, then: Resume, out: &mut Out) -> IoResult<Progress> {
@@ -195,27 +212,48 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         let Some(offset) = self.rebuild.newest(up_to) else { return self.resume(now, then, out) };
-        self.read_snapshot(offset, out);
-        self.wait_in(ProducersStage::Loading { offset, up_to, then })
+        let load = self.read_snapshot(offset, out);
+        self.wait_in(ProducersStage::Loading { load, up_to, then })
     }
 
-    fn read_snapshot(&self, offset: Offset, out: &mut Out) {
-        let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
-        let (file, length) = (FileRef::new(path), SNAPSHOT_BYTES_MAX);
-        out.push(FileEffect::Read { token: STEP, file, position: 0, length });
+    fn read_snapshot(&self, offset: Offset, out: &mut Out) -> Box<SnapshotLoad> {
+        let load = Box::new(SnapshotLoad {
+            offset,
+            file: FileRef::new(names::segment_file(
+                &self.params.directory,
+                offset,
+                names::SNAPSHOT,
+            )),
+            reader: SnapshotReader::default(),
+            producers: Producers::empty(offset),
+        });
+        load.read_next(out);
+        load
     }
 
-    /// Returns whether the snapshot is intact and has become the state.
-    fn on_snapshot(&mut self, now: Now, offset: Offset, outcome: FileOutcome) -> IoResult<bool> {
-        let expiration_ms = self.params.config.producer_id_expiration_ms;
-        let loaded = self.rebuild.load(now, expiration_ms, offset, &found_bytes(outcome)?);
+    /// Takes a slice. After the last, returns whether the snapshot is intact and is now the state.
+    fn on_snapshot(
+        &mut self,
+        now: Now,
+        load: &mut SnapshotLoad,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Option<bool>> {
+        let fed = load.reader.feed(&found_bytes(outcome)?, |state| load.producers.load(&state));
+        if fed == Ok(false) {
+            load.read_next(out);
+            return Ok(None);
+        }
+        let (offset, mut producers) = (load.offset, std::mem::take(&mut load.producers));
+        producers.finish_loading(now.wall_ms, self.params.config.producer_id_expiration_ms);
+        let loaded = self.rebuild.on_loaded(offset, fed.map(|_| producers));
         if let Err(bad) = &loaded {
             self.note(
                 Case::SnapshotUnreadable,
                 format_args!("unreadable producer snapshot at offset {offset}: {bad}"),
             );
         }
-        Ok(loaded.is_ok())
+        Ok(Some(loaded.is_ok()))
     }
 
     /// Writes the state as the snapshot at `offset`, unless that is where it came from.
@@ -231,7 +269,7 @@ impl Recovery {
         };
         self.rebuild.replaces(offset);
         let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
-        let file = AtomicFile::replace(path, snapshot.content, STEP, out);
+        let file = SnapshotWriter::start(path, snapshot.content, STEP, out);
         self.wait_in(ProducersStage::Writing { file, then })
     }
 

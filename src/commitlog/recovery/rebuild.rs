@@ -88,10 +88,19 @@ impl Rebuild {
         offset: Offset,
         bytes: &Bytes,
     ) -> Result<(), BadSnapshot> {
-        match parse_snapshot(bytes) {
-            Ok(states) => {
-                let mut loaded =
-                    Producers::from_snapshot(offset, states, now.wall_ms, expiration_ms);
+        let states = parse_snapshot(bytes);
+        let load = |states| Producers::from_snapshot(offset, states, now.wall_ms, expiration_ms);
+        self.on_loaded(offset, states.map(load))
+    }
+
+    /// The same for a snapshot that the caller has parsed.
+    pub(super) fn on_loaded(
+        &mut self,
+        offset: Offset,
+        loaded: Result<Producers, BadSnapshot>,
+    ) -> Result<(), BadSnapshot> {
+        match loaded {
+            Ok(mut loaded) => {
                 loaded.keep_batches_of(&self.producers);
                 self.producers = loaded;
                 (self.end, self.empty_at) = (offset, None);

@@ -5,7 +5,7 @@ use telemetry::{ProducerIdUsage, ReplicaCounts};
 use super::exposition::{Definition, Exposition, labels};
 use crate::Sample;
 
-const COUNTS: [Definition<ReplicaCounts>; 3] = [
+const COUNTS: [Definition<ReplicaCounts>; 6] = [
     ("kafka_server_replicamanager_produceridcount", "Producer ids in all replicas.", |it| {
         it.producer_ids
     }),
@@ -16,6 +16,15 @@ const COUNTS: [Definition<ReplicaCounts>; 3] = [
     ),
     ("corelane_producer_id_refusals_total", "Batches refused at the limit of ids.", |it| {
         it.producer_refusals
+    }),
+    ("corelane_producer_id_memory_bytes", "The memory of all producer ids.", |it| {
+        it.producer_bytes
+    }),
+    ("corelane_producer_id_memory_limit_bytes", "The memory from which ids expire early.", |it| {
+        it.producer_bytes_max
+    }),
+    ("corelane_producer_id_early_expirations_total", "Ids that expired to free memory.", |it| {
+        it.producers_expired_early
     }),
 ];
 
@@ -33,6 +42,6 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     let each = usage.entries().map(|(application, ratio)| {
         (labels([("application", &application.map_or("unknown", |it| it))]), ratio)
     });
-    let help = "The ids of the fullest led partition over its limit, by their main source.";
+    let help = "The ids of the fullest led partition over its limit or 400,000, by main source.";
     out.family("corelane_producer_id_used_ratio", help, each);
 }

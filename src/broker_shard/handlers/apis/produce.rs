@@ -115,8 +115,7 @@ impl PendingProduce {
                     }
                     let (records, transaction) =
                         (records_of(records, version)?, transaction.clone());
-                    let has_origin = starts_sequence(&records) || is_origin_requested(exchange);
-                    let origin = has_origin.then(|| origin(exchange));
+                    let origin = starts_sequence(&records).then(|| origin(exchange));
                     Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take());
@@ -168,10 +167,6 @@ impl PendingProduce {
             request.encode_response(appends.outcomes(), header, encoder, parts)
         });
         if !is_sent {
-            let (now, socket) = (exchange.cx.now.mono, exchange.request().socket);
-            appends
-                .outcomes()
-                .for_each(|it| exchange.caches.origin_requests.observe(now, socket, it));
             let mut response = request.response(&mut appends.outcomes());
             leader_hints::add_to_produce(exchange, &mut response);
             exchange.respond::<ProduceRequest>(&response);
@@ -206,15 +201,6 @@ fn find_topic(
 fn starts_sequence(records: &[u8]) -> bool {
     let header = records.first_chunk().map(BatchHeader::read);
     header.is_some_and(|it| it.base_sequence == 0 && it.has_producer_id())
-}
-
-#[inline(always)]
-fn is_origin_requested(exchange: &mut Exchange<'_>) -> bool {
-    if exchange.caches.origin_requests.is_empty() {
-        return false;
-    }
-    let socket = exchange.request().socket;
-    exchange.caches.origin_requests.includes(exchange.cx.now.mono, socket)
 }
 
 #[cold]

@@ -656,6 +656,7 @@ fn setup(
         host_memory_bytes: 1 << 30,
         log_directories: directories.len(),
         dirty_bytes_max: 64 << 20,
+        producer_bytes_max: 256 << 20,
     });
     Setup {
         budgets: Arc::new(budgets),

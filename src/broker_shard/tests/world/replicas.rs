@@ -498,6 +498,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         host_memory_bytes: 4 * memory_bytes,
         log_directories: 1,
         dirty_bytes_max: 256 << 20,
+        producer_bytes_max: 256 << 20,
     });
     Setup {
         budgets: Arc::new(budgets),

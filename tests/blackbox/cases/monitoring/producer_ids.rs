@@ -1,14 +1,16 @@
 //! An application that creates a producer for each record.
 
+use std::process::Command;
+
 use blackbox::wire::Batch;
-use blackbox::{Broker, CLUSTER_ID, NodeClient, await_that};
+use blackbox::{Broker, CLUSTER_ID, NodeClient, Running, await_that};
 use client::error::has_code;
 use client::{Client, ClientSettings};
 use protocol::ErrorCode;
 
 use super::{TOPIC, add_admin_listener, get, is_kafka};
 
-const OFFENDER: &str = "User:ANONYMOUS with client id 'job-*' on 127.0.0.1";
+const OFFENDER: &str = "User:ANONYMOUS";
 
 fn send(broker: &Broker, client_id: &str, producer: i64, sequence: i32) -> client::Result<i64> {
     let settings = ClientSettings::default().with_default_client_id(client_id);
@@ -24,7 +26,7 @@ fn flood(broker: &Broker, producers: std::ops::Range<i64>) -> usize {
 
 // Tests configs (broker): corelane.partition.max.producer.ids
 #[test]
-fn the_limit_names_the_offender_and_spares_others_even_after_a_restart() {
+fn a_limit_refuses_only_new_producers_of_a_principal_that_has_created_many() {
     if is_kafka() {
         return;
     }
@@ -39,11 +41,12 @@ fn the_limit_names_the_offender_and_spares_others_even_after_a_restart() {
     broker.start_and_wait();
     broker.client().create_topic(TOPIC, 1, &[]);
     assert_eq!(flood(&broker, 0..50), 50);
-    broker.await_log(&format!("many producer ids come from {OFFENDER}"));
+    broker.await_log(&format!("ids come from {OFFENDER}, most recently from client id 'job-40'"));
     assert_eq!(flood(&broker, 50..410), 350);
     exports(&format!("corelane_producer_id_used_ratio{{application=\"{OFFENDER}\"}} 1"));
     exports("corelane_producer_id_refusals_total 10");
     exports("kafka_server_replicamanager_produceridcount 400");
+    exports("corelane_producer_id_early_expirations_total 0");
 
     // A batch must not overtake its producer's refused one.
     for (sequence, cause) in [(0, OFFENDER), (1, "an earlier batch")] {
@@ -51,20 +54,15 @@ fn the_limit_names_the_offender_and_spares_others_even_after_a_restart() {
         assert!(has_code(&error, ErrorCode::NOT_ENOUGH_REPLICAS), "{error}");
         assert!(error.to_string().contains(cause), "{error}");
     }
-    assert_eq!(send(&broker, "shop", 1_000, 0), Ok(400));
     assert_eq!(send(&broker, "job-7", 7, 0), Ok(7), "a retry is still recognized");
-    assert_eq!(send(&broker, "job-7", 7, 1), Ok(401));
+    assert_eq!(send(&broker, "job-7", 7, 1), Ok(400));
+    assert_eq!(send(&broker, "idle", 700, 9), Ok(401), "a producer continues after its expiry");
 
     broker.stop();
+    let mut check = Command::new(blackbox::corelane());
+    let checked = Running::start(check.arg("check").arg(broker.properties_file())).finish();
+    checked.says("401 in the latest snapshots").says("max.producer.ids (400): 1");
     broker.start_and_wait();
-    assert_eq!(flood(&broker, 600..620), 5);
-    assert_eq!(send(&broker, "shop", 1_001, 0), Ok(407));
+    assert_eq!(flood(&broker, 600..650), 40, "the inherited ids count against nobody");
     assert_eq!(send(&broker, "job-8", 8, 0), Ok(8));
-
-    // Producers whose ids have expired are refused together, but their retries are not.
-    assert!((700..705).all(|id| send(&broker, "idle", id, 9).is_ok()));
-    let mut client = Client::open(&broker.address(), &ClientSettings::default()).unwrap();
-    let batch = Batch { producer: (705, 0, 9), ..Batch::default() };
-    let results = [(); 2].map(|()| client.produce(TOPIC, 0, batch.encode().into()).ok());
-    assert_eq!(results, [None, Some(413)]);
 }
