@@ -52,7 +52,7 @@ enum Command {
         #[arg(long, default_value_t = 2_000)]
         #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
         size: u16,
-        /// Send group requests near the limit of 200,000 elements instead.
+        /// Send group requests of nearly 200,000 elements instead.
         #[arg(long, conflicts_with = "size")]
         limit: bool,
     },

@@ -10,7 +10,7 @@ use crate::authorizer::Decision;
 use crate::caller::Caller;
 use crate::permission::Permission;
 
-/// One request can name 200,000 resources, whose lines would displace the rest of the log.
+/// One request can name 500,000 resources, whose lines would displace the rest of the log.
 const DENIALS_PER_SECOND_MAX: u32 = 100;
 /// Longer resource names are truncated in the log.
 const NAME_BYTES_MAX: usize = 255;

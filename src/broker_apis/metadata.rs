@@ -82,7 +82,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 /// Starts to create the missing topics, and fails those that the client may not create. The
-/// response does not wait for the controller, so only a retry learns of a policy's refusal.
+/// response does not wait for the controller. A topic that a policy refuses stays unknown, as in
+/// Kafka: after any other code, a Java consumer stops asking for the topic.
 fn create_missing(exchange: &mut Exchange<'_>, frame: &RequestFrame, entries: &mut [Entry]) {
     let mut missing = Vec::new();
     for entry in entries {
@@ -95,9 +96,6 @@ fn create_missing(exchange: &mut Exchange<'_>, frame: &RequestFrame, entries: &m
                 continue;
             }
             let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, name);
-            if refused_at.is_some() {
-                topic.error_code = ErrorCode::POLICY_VIOLATION;
-            }
             if refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono) {
                 missing.push(&**name);
             }

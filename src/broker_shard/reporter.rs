@@ -86,7 +86,8 @@ impl Reporter {
         let Some((mut report, stage)) = self.draft.take() else { return };
         let next = match stage {
             Stage::Groups(cursor) => {
-                let cursor = sources.coordinators.report_groups(cursor, &mut report.groups);
+                let cursor =
+                    sources.coordinators.report_groups(cx.now.wall_ms, cursor, &mut report.groups);
                 cursor.map_or(Stage::ShareOffsets(ShareCursor::default()), Stage::Groups)
             }
             Stage::ShareOffsets(cursor) => {

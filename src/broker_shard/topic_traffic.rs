@@ -6,8 +6,8 @@ use base::{Map, TopicId};
 use metadata::{Image, SharedMap, TopicChange};
 use telemetry::{TopicCounters, TopicReport};
 
-/// Topics with counters of their own.
-const TOPICS_MAX: usize = 10_000;
+/// Topics with counters of their own. Those that have had no traffic get only half of the entries.
+const TOPICS_MAX: usize = 20_000;
 
 /// Only topics of the metadata get an entry, so requests for other names cannot grow it.
 ///
@@ -33,9 +33,10 @@ impl Default for TopicTraffic {
 impl TopicTraffic {
     /// Adds to a topic's counters. An unknown or excess topic counts only in the total.
     pub(crate) fn add(&mut self, image: Option<&Image>, topic: TopicId, counters: TopicCounters) {
+        let has_traffic = counters != TopicCounters::default();
         if let Some(recent) = self.recent.get_mut(&topic) {
             *recent += counters;
-        } else if self.try_list(image, topic) && counters != TopicCounters::default() {
+        } else if self.try_list(image, topic, has_traffic) && has_traffic {
             self.recent.insert(topic, counters);
         } else {
             self.total += counters;
@@ -63,11 +64,12 @@ impl TopicTraffic {
     }
 
     /// Gives a topic an entry if possible, and returns whether it has one.
-    fn try_list(&mut self, image: Option<&Image>, topic: TopicId) -> bool {
+    fn try_list(&mut self, image: Option<&Image>, topic: TopicId, has_traffic: bool) -> bool {
         if self.topics.contains_key(&topic) {
             return true;
         }
-        let image = image.filter(|_| self.topics.len() < self.topics_max);
+        let limit = if has_traffic { self.topics_max } else { self.topics_max / 2 };
+        let image = image.filter(|_| self.topics.len() < limit);
         let Some(name) = image.and_then(|image| image.topic_name(topic)) else { return false };
         let (name, counters) = (Arc::clone(name), TopicCounters::default());
         self.topics.insert(topic, TopicReport { name, counters });
@@ -109,6 +111,17 @@ mod tests {
         traffic.on_metadata(&old, &Image::default());
         let (topics, total) = traffic.report();
         assert_eq!((topics.len(), total.bytes_in), (0, 1111));
+    }
+
+    #[test]
+    fn topics_without_traffic_leave_room_for_others() {
+        let (image, mut traffic) = (image(&[1, 2, 3]), TopicTraffic::default());
+        traffic.topics_max = 2;
+        for (id, bytes_in) in [(1, 0), (2, 0), (3, 1)] {
+            let counters = TopicCounters { bytes_in, ..Default::default() };
+            traffic.add(Some(&image), Uuid([id; 16]), counters);
+        }
+        assert_eq!(Vec::from_iter(traffic.report().0.values().map(|it| &*it.name)), ["t1", "t3"]);
     }
 
     #[test]

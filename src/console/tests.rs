@@ -118,7 +118,14 @@ fn group(id: &str, partitions: std::ops::Range<i32>) -> GroupReport {
         offset: Offset(4),
     };
     let offsets = partitions.map(offset).collect();
-    GroupReport { id: id.into(), kind: "classic", state: "Empty", members: 0, offsets }
+    GroupReport {
+        id: id.into(),
+        kind: "classic",
+        state: "Empty",
+        members: 0,
+        is_idle: true,
+        offsets,
+    }
 }
 
 /// A share group's position in a partition of `t`.
@@ -524,6 +531,30 @@ fn unhealthy_partitions_come_first() {
     let counts = json!([cluster["under_replicated_partitions"], cluster["offline_partitions"]]);
     assert_eq!(counts, json!([2, 1]));
     assert_eq!(body("/api/v1/topics/absent", &sample, &history), "not found\n");
+}
+
+#[test]
+fn the_limits_on_series_omit_the_least_useful() {
+    let sample = sample(1, |data| {
+        let topic = |name: String, bytes_in| {
+            let counters = TopicCounters { bytes_in, ..TopicCounters::default() };
+            TopicReport { name: name.into(), counters }
+        };
+        let quiet = (0..TOPICS_MAX).map(|index| topic(index.to_string(), 1));
+        add_topics(data, quiet.chain([topic("z".into(), 100)]));
+        data.partitions = (0..PARTITIONS_MAX as i32).map(replica).collect();
+        data.partitions.push(PartitionReport { in_sync_replicas: 1, ..replica(99_999) });
+        data.groups.listed = (0..GROUPS_MAX).map(|id| group(&format!("{id}"), 0..5)).collect();
+        data.groups.listed.push(GroupReport { is_idle: false, ..group("z", 0..1) });
+    });
+    assert_lines(
+        &body("/metrics", &sample, &History::default()),
+        &[
+            r#"kafka_server_brokertopicmetrics_bytesin_total{topic="z"} 100"#,
+            r#"kafka_log_log_size{topic="t",partition="99999"} 100"#,
+            r#"corelane_consumer_group_committed_offset{group="z",topic="t",partition="0"} 4"#,
+        ],
+    );
 }
 
 #[test]

@@ -14,9 +14,11 @@ use crate::params::pairs_of;
 
 /// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG`.
 const SOURCE_OF_LOG_LEVELS: i8 = 6;
-/// Config entries that one request may have computed, besides those of each existing topic once.
+/// Config entries that one request may have computed, besides those of each topic and group once.
 /// Eight bytes of a request name a broker, which has hundreds of entries.
 const ENTRIES_PER_REQUEST_MAX: usize = 20_000;
+/// Groups that are exempt from that limit. Any name has group configs, so the image is no bound.
+const GROUPS_MAX: usize = 100_000;
 /// A long value counts as one more entry for each this many bytes.
 const ENTRY_BYTES: usize = 256;
 
@@ -33,11 +35,12 @@ pub struct OwnConfig<'a> {
 
 /// A request's usage of its entry limit, across slices.
 ///
-/// Every existing topic is described once, since tools request all topics together. Other resources
-/// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
+/// Every topic and group is described once, since tools request all of them together. Other
+/// resources and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
 #[derive(Debug, Default)]
 pub struct DescribeBudget {
     topics: SortedSet<TopicId>,
+    groups: SortedSet<Str>,
     entries: usize,
 }
 
@@ -46,11 +49,16 @@ pub fn describe_configs(
     own: &OwnConfig<'_>,
     image: &Image,
     request: &DescribeConfigsRequest,
-    DescribeBudget { topics, entries }: &mut DescribeBudget,
+    DescribeBudget { topics, groups, entries }: &mut DescribeBudget,
 ) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
-        let is_exempt = resource.resource_type == ResourceType::Topic.code()
-            && image.topic_id(&resource.resource_name).is_some_and(|id| topics.insert(id));
+        let name = &resource.resource_name;
+        let is_exempt = match ResourceType::of_code(resource.resource_type) {
+            // An unknown topic has no entries.
+            Some(ResourceType::Topic) => image.topic_id(name).is_none_or(|id| topics.insert(id)),
+            Some(ResourceType::Group) => groups.len() < GROUPS_MAX && groups.insert(name.clone()),
+            _ => false,
+        };
         if !is_exempt && *entries >= ENTRIES_PER_REQUEST_MAX {
             let message = Str::from_static("Too many resources; split the request.");
             return result(request, resource, ErrorCode::INVALID_REQUEST, message, Vec::new());
@@ -281,6 +289,17 @@ mod tests {
                 (ErrorCode::INVALID_REQUEST, 0)
             );
         }
+    }
+
+    #[test]
+    fn distinct_groups_and_unknown_topics_are_not_limited() {
+        let mut resources = vec![resource(ResourceType::Broker, 1); 100];
+        resources.extend([1, 2, 1].map(|name| resource(ResourceType::Group, name)));
+        resources.push(resource(ResourceType::Topic, 9));
+        let results = results(&image_with_topics(1), resources);
+        let (served, unknown) = (ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let codes = Vec::from_iter(results[100..].iter().map(|result| result.error_code));
+        assert_eq!(codes, [served, served, ErrorCode::INVALID_REQUEST, unknown]);
     }
 
     #[test]

@@ -19,6 +19,11 @@ const GROUP_COST: usize = 8;
 /// How many groups or members are visited for the cost of one offset.
 const VISITS_PER_OFFSET: usize = 4;
 
+/// A group without members is idle this long after its last commit. Flink, for one, only commits.
+const IDLE_MS: i64 = 3_600_000;
+/// How many of a group's offsets are searched for a recent commit.
+const SAMPLED_OFFSETS: usize = 16;
+
 /// How far the groups of one coordinator are reported.
 #[derive(Debug, Default)]
 pub struct ReportPosition {
@@ -41,11 +46,12 @@ impl GroupCoordinator {
     /// Returns where to continue, if any are left.
     pub fn report(
         &self,
+        now_ms: i64,
         position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
     ) -> Option<ReportPosition> {
-        let rest = self.list_groups(position, budget, report);
+        let rest = self.list_groups(now_ms, position, budget, report);
         if rest.is_none() {
             report.offsets += self.offsets.store().count();
         }
@@ -54,6 +60,7 @@ impl GroupCoordinator {
 
     fn list_groups(
         &self,
+        now_ms: i64,
         mut position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
@@ -71,18 +78,19 @@ impl GroupCoordinator {
                 Some(group) => self.classic_summary(group),
                 None => summary(self.groups.find_committed(id)?),
             };
-            let offsets = self.report_offsets(id, budget, report);
-            *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
+            let is_idle = members == 0 && !self.has_recent_commit(now_ms, id);
+            let group = self.describe(id, (kind, state, members), is_idle, budget, report);
             *report.counts.entry((kind, state)).or_default() += 1;
-            let members = u32::try_from(members).unwrap_or(u32::MAX);
-            report.listed.push(GroupReport { id: id.clone(), kind, state, members, offsets });
+            report.listed.push(group);
             position.last_listed = Some(id.clone());
         }
-        self.count_unlisted(position, budget, report)
+        self.count_unlisted(now_ms, position, budget, report)
     }
 
+    /// Counts the groups beyond the limit. One that is in use takes the place of an idle one.
     fn count_unlisted(
         &self,
+        now_ms: i64,
         mut position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
@@ -99,10 +107,38 @@ impl GroupCoordinator {
                 (visits, last) = (visits.saturating_sub(1 + members), Some(id));
                 *report.counts.entry((kind, state)).or_default() += 1;
                 report.omitted += 1;
+                let Some(place) = first_idle(report) else { continue };
+                if members == 0 && !self.has_recent_commit(now_ms, id) {
+                    visits = visits.saturating_sub(VISITS_PER_OFFSET);
+                    continue;
+                }
+                drop_offsets(report, place);
+                let mut left = visits / VISITS_PER_OFFSET;
+                let group = self.describe(id, (kind, state, members), false, &mut left, report);
+                (report.listed[place], visits) = (group, left * VISITS_PER_OFFSET);
             }
         }
         *budget = visits / VISITS_PER_OFFSET;
         None
+    }
+
+    fn has_recent_commit(&self, now_ms: i64, id: &str) -> bool {
+        let offsets = self.offsets.store().of(id).into_iter().flat_map(|it| it.iter());
+        offsets.take(SAMPLED_OFFSETS).any(|(_, it)| it.commit_timestamp_ms > now_ms - IDLE_MS)
+    }
+
+    fn describe(
+        &self,
+        id: &Str,
+        (kind, state, members): Summary,
+        is_idle: bool,
+        budget: &mut usize,
+        report: &mut Groups,
+    ) -> GroupReport {
+        let offsets = self.report_offsets(id, is_idle, budget, report);
+        *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
+        let members = u32::try_from(members).unwrap_or(u32::MAX);
+        GroupReport { id: id.clone(), kind, state, members, is_idle, offsets }
     }
 
     /// The groups of one of [`TYPES`]. The index after those stands for the classic groups.
@@ -130,6 +166,7 @@ impl GroupCoordinator {
     fn report_offsets(
         &self,
         id: &str,
+        is_idle: bool,
         budget: &mut usize,
         report: &mut Groups,
     ) -> Vec<CommittedOffset> {
@@ -142,6 +179,9 @@ impl GroupCoordinator {
             return all_or_none(count, each, budget, listed).unwrap_or_default();
         }
         let Some(offsets) = self.offsets.store().of(id) else { return Vec::new() };
+        if !is_idle && offsets.len() <= OFFSETS_MAX {
+            make_room(report, offsets.len());
+        }
         let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
         let listed = all_or_none(offsets.len(), each, budget, &mut report.offsets_listed);
         report.offsets_omitted += if listed.is_none() { offsets.len() as u64 } else { 0 };
@@ -151,6 +191,37 @@ impl GroupCoordinator {
 
 fn summary(group: &dyn AnyGroup) -> Summary {
     (group.kind(), group.state(), group.size())
+}
+
+/// The index of the first idle group that is listed.
+fn first_idle(report: &mut Groups) -> Option<usize> {
+    while !report.listed.get(report.idle_groups_from)?.is_idle {
+        report.idle_groups_from += 1;
+    }
+    Some(report.idle_groups_from)
+}
+
+/// Drops the offsets of idle groups until `count` others fit.
+fn make_room(report: &mut Groups, count: usize) {
+    while report.offsets_listed + count > OFFSETS_MAX
+        && let Some(group) = report.listed.get(report.idle_offsets_from)
+    {
+        if group.is_idle && !group.is_share() {
+            report.offsets_omitted += drop_offsets(report, report.idle_offsets_from) as u64;
+        }
+        report.idle_offsets_from += 1;
+    }
+}
+
+/// Returns how many the listed group had.
+fn drop_offsets(report: &mut Groups, index: usize) -> usize {
+    let group = &mut report.listed[index];
+    let count = std::mem::take(&mut group.offsets).len();
+    match group.is_share() {
+        true => report.share_partitions_listed -= count,
+        false => report.offsets_listed -= count,
+    }
+    count
 }
 
 /// A part of a group's offsets would understate its lag.

@@ -16,8 +16,12 @@ use crate::connection::{Claim, Connection, Stage};
 
 /// The time for a login, from the connection's start or the first frame of a re-authentication.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Logins that wait for another thread. Their frames are outside the memory budget.
-const PENDING_MAX: usize = 128;
+/// The memory of logins that wait for another thread, which is outside the memory budget.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// What such a login takes besides its frame.
+const LOGIN_BYTES: usize = 4 << 10;
+/// Logins that are polled in each [`POLL_INTERVAL`]. If more wait, each is polled less often.
+const POLLS_PER_INTERVAL: u32 = 128;
 /// Characters of a user name or reason in the audit log.
 const LOGGED_CHARS_MAX: usize = 256;
 
@@ -44,7 +48,8 @@ pub(crate) struct Authenticator {
     queue: VecDeque<(Token, Task)>,
     timers: Timers<(Token, Task)>,
     timeouts: Map<Token, TimerId>,
-    pending: usize,
+    pending: u32,
+    pending_bytes: usize,
     tokens: TokenCredentials,
     failures: AuditLog,
 }
@@ -106,7 +111,10 @@ impl Authenticator {
         let (token, task) = self.queue.pop_front()?;
         match task {
             Task::Frame(_, claim) => budget.release(claim.account, claim.cost),
-            Task::Retry(_) => self.pending -= 1,
+            Task::Retry(ref frame) => {
+                self.pending -= 1;
+                self.pending_bytes -= LOGIN_BYTES + frame.len();
+            }
             Task::Reject(_) | Task::Timeout => {}
         }
         let Some(connection) = connections.get_mut(token).filter(|it| it.stage() == Stage::Open)
@@ -149,13 +157,15 @@ impl Authenticator {
                 self.cancel_timeout(token);
             }
             // Clients retry after a disconnect, but not after an authentication error.
-            Reply::Pending if self.pending >= PENDING_MAX => {
+            Reply::Pending if self.pending_bytes >= PENDING_BYTES_MAX => {
                 audit(&self.failures, now.mono, connection, &"too many logins are waiting".into());
                 return Next::Close;
             }
             Reply::Pending => {
                 self.pending += 1;
-                self.timers.set(now.mono + POLL_INTERVAL, (token, Task::Retry(frame)));
+                self.pending_bytes += LOGIN_BYTES + frame.len();
+                let interval = POLL_INTERVAL * self.pending.div_ceil(POLLS_PER_INTERVAL);
+                self.timers.set(now.mono + interval, (token, Task::Retry(frame)));
             }
             Reply::Failed(response, failure) => {
                 let at = now.mono + session.listener().failure_delay;

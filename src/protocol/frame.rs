@@ -7,11 +7,13 @@ use bytes::Bytes;
 
 use crate::{ApiKey, Request, RequestHeader, ResponseHeader};
 
-/// Array elements and tagged fields of one client request, all levels together. An element can be
-/// one byte on the wire and hundreds in memory, so the frame's length alone bounds too little.
+/// Array elements and tagged fields that any client request may have, all levels together. An
+/// element can be one byte on the wire and hundreds in memory, so the length bounds too little.
 const CLIENT_ELEMENTS_MAX: usize = 200_000;
-/// The same for a request of another node, which may name every partition that the node has.
-const NODE_ELEMENTS_MAX: usize = 1_000_000;
+/// A longer request may have an element for each this many bytes, the size of a partition's index.
+const BYTES_PER_ELEMENT: usize = 4;
+/// The limit for a request of any length. One of another node always has it.
+const ELEMENTS_MAX: usize = 1_000_000;
 /// The version of the request header that ends with tagged fields.
 const TAGGED_HEADER_VERSION: i16 = 2;
 
@@ -78,7 +80,8 @@ impl RequestFrame {
             body.rewind();
             RequestHeader::decode(&mut body, header_version)?;
         }
-        body.limit_elements(CLIENT_ELEMENTS_MAX);
+        let elements = body.remaining() / BYTES_PER_ELEMENT;
+        body.limit_elements(elements.clamp(CLIENT_ELEMENTS_MAX, ELEMENTS_MAX));
         Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
     }
 
@@ -162,7 +165,7 @@ impl RequestFrame {
 
     /// Applies the element limit of requests between nodes.
     pub fn trust_as_node(&mut self) {
-        self.body.limit_elements(NODE_ELEMENTS_MAX);
+        self.body.limit_elements(ELEMENTS_MAX);
     }
 }
 
@@ -270,15 +273,15 @@ mod tests {
             RequestFrame::decode(without_length(frame)).expect("a header")
         };
         // Each topic counts once, and its name four times.
-        let at_limit = frame(249, CLIENT_ELEMENTS_MAX / 2 - 5);
+        let at_limit = frame(249, ELEMENTS_MAX / 2 - 5);
         assert!(at_limit.body::<FetchRequest>().is_ok());
-        assert_eq!(at_limit.decoded_elements(), CLIENT_ELEMENTS_MAX);
-        let mut over = frame(249, CLIENT_ELEMENTS_MAX / 2 - 4);
+        assert_eq!(at_limit.decoded_elements(), ELEMENTS_MAX);
+        let over = frame(249, ELEMENTS_MAX / 2 - 4);
         assert_eq!(over.body::<FetchRequest>().err(), Some(DecodeError::TooManyElements));
-        let long_name = frame(30_000, 100).body::<FetchRequest>();
-        assert_eq!(long_name.err(), Some(DecodeError::TooManyElements));
-        over.trust_as_node();
-        assert!(over.body::<FetchRequest>().is_ok());
+        let mut long_name = frame(30_000, 100);
+        assert_eq!(long_name.body::<FetchRequest>().err(), Some(DecodeError::TooManyElements));
+        long_name.trust_as_node();
+        assert!(long_name.body::<FetchRequest>().is_ok());
     }
 
     #[test]

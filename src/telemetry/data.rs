@@ -330,6 +330,10 @@ pub struct Groups {
     pub share_partitions_listed: usize,
     /// The offsets of listed groups that did not fit. Such a group lists none.
     pub offsets_omitted: u64,
+    /// No idle group is in `listed` before this index.
+    pub idle_groups_from: usize,
+    /// No idle group has offsets in `listed` before this index.
+    pub idle_offsets_from: usize,
 }
 
 /// One group.
@@ -343,6 +347,8 @@ pub struct GroupReport {
     pub state: &'static str,
     /// Its number of members.
     pub members: u32,
+    /// Whether it has neither members nor recent commits. Limits omit such groups first.
+    pub is_idle: bool,
     /// Its offsets, topic by topic. Those of a share group only name its partitions and are -1,
     /// because its positions are [`ShareOffset`]s.
     pub offsets: Vec<CommittedOffset>,

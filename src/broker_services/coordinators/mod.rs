@@ -118,8 +118,15 @@ impl Coordinators {
     }
 
     /// Adds a slice of the groups to a report. Returns where to continue, if any are left.
-    pub fn report_groups(&self, from: GroupCursor, report: &mut Groups) -> Option<GroupCursor> {
-        report_slice(&self.groups, from, |it, position, budget| it.report(position, budget, report))
+    pub fn report_groups(
+        &self,
+        now_ms: i64,
+        from: GroupCursor,
+        report: &mut Groups,
+    ) -> Option<GroupCursor> {
+        report_slice(&self.groups, from, |it, position, budget| {
+            it.report(now_ms, position, budget, report)
+        })
     }
 
     /// Adds a slice of the share partitions that have state, as [`Self::report_groups`] does.

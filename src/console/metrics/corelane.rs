@@ -6,7 +6,10 @@ use telemetry::{
 };
 
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
-use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX, retain_whole};
+use super::{
+    GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX, exported_groups, exported_replicas,
+    retain_whole,
+};
 use crate::sample::shown;
 use crate::{History, Probe, Process, Sample, Thread};
 
@@ -221,17 +224,17 @@ fn quorum_lag(out: &mut Exposition, sample: &Sample) {
 fn partitions(out: &mut Exposition, sample: &Sample) {
     let size = sample.node.replicas().size_bytes as f64;
     out.single("corelane_log_size_bytes", "Bytes in all partition logs.", size);
-    let led = sample.replicas().into_values().take(PARTITIONS_MAX).filter(|it| it.is_leader);
+    let led = exported_replicas(sample).into_iter().filter(|it| it.is_leader);
     let led = led.map(|it| (partition_labels(it), it.high_watermark.0 as f64));
     out.family("corelane_partition_high_watermark", "The high watermark, on the leader.", led);
 }
 
 fn groups(out: &mut Exposition, sample: &Sample) {
-    let groups = sample.groups().into_values().take(GROUPS_MAX);
-    let members = groups.map(|it| (labels([("group", &shown(&it.id))]), f64::from(it.members)));
+    let groups = exported_groups(sample);
+    let members =
+        groups.iter().map(|it| (labels([("group", &shown(&it.id))]), f64::from(it.members)));
     out.family("corelane_consumer_group_members", "Members of the group.", members);
-    let groups = sample.groups().into_values().take(GROUPS_MAX);
-    let info = groups.map(|it| {
+    let info = groups.iter().map(|it| {
         (labels([("group", &shown(&it.id)), ("type", &it.kind), ("state", &it.state)]), 1.0)
     });
     out.family("corelane_consumer_group_info", "The group's type and state.", info);
@@ -246,7 +249,7 @@ fn groups(out: &mut Exposition, sample: &Sample) {
 
 /// The groups whose offsets are exported. The limit omits whole groups, so no sum is too low.
 fn groups_with_offsets(sample: &Sample) -> Vec<&GroupReport> {
-    let mut groups: Vec<_> = sample.groups().into_values().take(GROUPS_MAX).collect();
+    let mut groups = exported_groups(sample);
     groups.retain(|it| !it.is_share());
     retain_whole(&mut groups, OFFSETS_MAX, |it| it.offsets.len());
     groups

@@ -3,6 +3,8 @@
 //! The MBean `kafka.DOMAIN:type=TYPE,name=NAME` becomes `kafka_domain_type_name`. A meter's
 //! `PerSec` becomes `_total`, and a histogram becomes gauges with a `quantile` label and `_count`.
 
+use std::cmp::Reverse;
+
 use base::{Duration, NodeId};
 use telemetry::{
     ApiReport, ClusterCounts, ListenerReport, PartitionReport, RaftReport, ReplicaCounts, Stage,
@@ -10,7 +12,7 @@ use telemetry::{
 };
 
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
-use super::{PARTITIONS_MAX, TOPICS_MAX};
+use super::{TOPICS_MAX, exported_replicas, most_useful};
 use crate::history::mean;
 use crate::{History, Process, Sample};
 
@@ -131,11 +133,15 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
 
 /// As in Kafka, the series without a label is the sum over all topics.
 fn topics(out: &mut Exposition, sample: &Sample) {
-    let (all, topics) = (sample.node.all_topics(), sample.node.topics());
+    let all = sample.node.all_topics();
+    // Ranking by magnitude keeps similar topics from taking turns.
+    let topics = most_useful(sample.node.topics(), TOPICS_MAX, |(_, it)| {
+        Reverse((it.bytes_in + it.bytes_out).checked_ilog10())
+    });
     let full_name = |name| format!("kafka_server_brokertopicmetrics_{name}_total");
     let definitions = TOPIC.map(|it| (it, 0)).into_iter().chain(SHARE_TOPIC.map(|it| (it, 1)));
     for ((name, help, value), value_min) in definitions {
-        let each = topics.iter().take(TOPICS_MAX).filter(|(_, it)| value(it) >= value_min);
+        let each = topics.iter().filter(|(_, it)| value(it) >= value_min);
         let each = each.map(|(topic, it)| (labels([("topic", topic)]), value(it) as f64));
         let sum = (Labels::new(), value(&all) as f64);
         out.family(&full_name(name), help, std::iter::once(sum).chain(each));
@@ -146,7 +152,7 @@ fn topics(out: &mut Exposition, sample: &Sample) {
 }
 
 fn replicas(out: &mut Exposition, sample: &Sample) {
-    let (counts, replicas) = (sample.node.replicas(), sample.replicas());
+    let (counts, replicas) = (sample.node.replicas(), exported_replicas(sample));
     for (name, help, value) in REPLICA_MANAGER {
         out.single(&format!("kafka_server_replicamanager_{name}"), help, value(&counts) as f64);
     }
@@ -163,8 +169,7 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
     let help = "Missing offsets that no replica could supply.";
     out.single("corelane_lost_offsets_total", help, counts.lost_offsets as f64);
     for (name, help, value) in PARTITION {
-        let each = replicas.values().take(PARTITIONS_MAX);
-        let each = each.map(|it| (partition_labels(it), value(it) as f64));
+        let each = replicas.iter().map(|it| (partition_labels(it), value(it) as f64));
         out.family(&format!("kafka_{name}"), help, each);
     }
     let shards = sample.node.data.iter();

@@ -12,18 +12,48 @@ mod quotas;
 mod share;
 mod tiering;
 
+use base::CompactSort as _;
+use telemetry::{GroupReport, PartitionReport};
+
 use self::exposition::Exposition;
 use crate::{History, Process, Sample};
 
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The most of each kind that get series of their own. The first by name are kept, so the choice
-/// is stable between scrapes. Totals always cover everything.
+/// The most of each kind that get series of their own. Totals always cover everything.
 pub(crate) const TOPICS_MAX: usize = 10_000;
 pub(crate) const PARTITIONS_MAX: usize = 20_000;
 pub(crate) const GROUPS_MAX: usize = 5_000;
 pub(crate) const OFFSETS_MAX: usize = 20_000;
 pub(crate) const SHARE_PARTITIONS_MAX: usize = 20_000;
+
+/// The `limit` items with the lowest rank. Equal ones keep their order, which is by name, so the
+/// choice is stable between scrapes.
+fn most_useful<T, R: Ord>(
+    items: impl IntoIterator<Item = T>,
+    limit: usize,
+    rank: impl Fn(&T) -> R,
+) -> Vec<T> {
+    let mut items = Vec::from_iter(items);
+    if items.len() > limit {
+        items.compact_sort_by_key(rank);
+        items.truncate(limit);
+    }
+    items
+}
+
+/// Leaders that lack replicas come first, then replicas that have had records, leaders first.
+fn exported_replicas(sample: &Sample) -> Vec<&PartitionReport> {
+    most_useful(sample.replicas().into_values(), PARTITIONS_MAX, |it| {
+        (it.in_sync_replicas >= it.replicas, it.end_offset.0 == 0, !it.is_leader)
+    })
+}
+
+/// Idle groups come last, also below the limit, because their offsets are omitted first too.
+fn exported_groups(sample: &Sample) -> Vec<&GroupReport> {
+    let (idle, used): (Vec<_>, Vec<_>) = sample.groups().into_values().partition(|it| it.is_idle);
+    used.into_iter().chain(idle).take(GROUPS_MAX).collect()
+}
 
 /// Removes the groups whose series do not all fit into `limit`, so that no group's sum is too low.
 /// Returns the number of their series.

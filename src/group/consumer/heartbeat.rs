@@ -12,7 +12,7 @@ use protocol::{
 use super::config::ConsumerConfig;
 use super::group::{ConsumerGroup, Details, Subscription};
 use super::manager::ConsumerGroups;
-use super::pattern::Pattern;
+use super::pattern;
 use crate::assignor::Partition;
 use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::membership::error::{HeartbeatError, is_invalid_id};
@@ -85,7 +85,7 @@ pub(crate) fn heartbeat(
     if let Some(regex) = &request.subscribed_topic_regex
         && !regex.is_empty()
         && !group.uses_regex(regex)
-        && let Err(reason) = Pattern::compile(regex)
+        && let Err(reason) = pattern::compile(regex)
     {
         let message = format!("cannot use the regular expression: {reason}");
         return Err(HeartbeatError(ErrorCode::INVALID_REGULAR_EXPRESSION, message));

@@ -10,6 +10,7 @@ pub(crate) mod describe;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
 pub(crate) mod manager;
+mod matcher;
 mod pattern;
 pub(crate) mod record;
 mod resolver;

@@ -1,18 +1,17 @@
 //! Regular expressions over topic names, in RE2 syntax and with bounded size.
 
-use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
-const PATTERN_BYTES_MAX: usize = 4_096;
-/// Matching takes at most one step per state and character.
-const STATES_MAX: usize = 4_096;
+use super::matcher::Matcher;
+
+/// Four for each byte of the longest string of the protocol. Only counted repetitions need more.
+const STATES_MAX: usize = 1 << 17;
 /// Stops the compilation of nested repetitions early.
-const AUTOMATON_BYTES_MAX: usize = 256 << 10;
+const AUTOMATON_BYTES_MAX: usize = 8 << 20;
 const NESTING_MAX: u32 = 100;
 /// Topic names are ASCII, so DEL, which none contains, stands for every other character.
 const NOT_ASCII: char = '\x7f';
-const STEPS_PER_WORK_UNIT: usize = 32;
 /// The Unicode classes that contain characters of topic names, with those characters.
 const UNICODE_CLASSES: [(&[&str], &str); 10] = [
     (&["Any"], "[:ascii:]"),
@@ -32,47 +31,31 @@ const POSIX_CLASSES: [&str; 14] = [
     "space", "upper", "word", "xdigit",
 ];
 
-/// A compiled expression that matches whole names.
-#[derive(Debug)]
-pub(super) struct Pattern {
-    matcher: PikeVM,
-    cache: Cache,
+/// Compiles an expression that must match whole names. The error says what is wrong, without
+/// repeating the expression.
+pub(super) fn compile(regex: &str) -> Result<Matcher, String> {
+    automaton(regex).map(Matcher::new)
 }
 
-impl Pattern {
-    /// The error says what is wrong, without repeating the expression.
-    pub(super) fn compile(regex: &str) -> Result<Self, String> {
-        if regex.len() > PATTERN_BYTES_MAX {
-            return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
-        }
-        let mut parser = regex_syntax::ParserBuilder::new();
-        parser.unicode(false).utf8(false).octal(true).nest_limit(NESTING_MAX);
-        let parsed = parser.build().parse(&translate(regex)?).map_err(|error| match error {
-            regex_syntax::Error::Parse(error) => error.kind().to_string(),
-            regex_syntax::Error::Translate(error) => error.kind().to_string(),
-            other => other.to_string(),
-        })?;
-        let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
-        let config = NFA::config()
-            .utf8(false)
-            .which_captures(WhichCaptures::Implicit)
-            .nfa_size_limit(Some(AUTOMATON_BYTES_MAX));
-        let automaton = NFA::compiler().configure(config).build_from_hir(&whole).ok();
-        let matcher = automaton
-            .filter(|it| it.states().len() <= STATES_MAX)
-            .and_then(|it| PikeVM::new_from_nfa(it).ok())
-            .ok_or_else(|| format!("it needs more than {STATES_MAX} states"))?;
-        Ok(Self { cache: matcher.create_cache(), matcher })
-    }
-
-    pub(super) fn matches(&mut self, name: &str) -> bool {
-        self.matcher.is_match(&mut self.cache, name)
-    }
-
-    /// An upper bound on the work of [`Self::matches`].
-    pub(super) fn cost(&self, name: &str) -> usize {
-        1 + self.matcher.get_nfa().states().len() * name.len() / STEPS_PER_WORK_UNIT
-    }
+fn automaton(regex: &str) -> Result<NFA, String> {
+    let mut parser = regex_syntax::ParserBuilder::new();
+    parser.unicode(false).utf8(false).octal(true).nest_limit(NESTING_MAX);
+    let parsed = parser.build().parse(&translate(regex)?).map_err(|error| match error {
+        regex_syntax::Error::Parse(error) => error.kind().to_string(),
+        regex_syntax::Error::Translate(error) => error.kind().to_string(),
+        other => other.to_string(),
+    })?;
+    let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
+    let config = NFA::config()
+        .utf8(false)
+        .which_captures(WhichCaptures::Implicit)
+        .nfa_size_limit(Some(AUTOMATON_BYTES_MAX));
+    let automaton = NFA::compiler().configure(config).build_from_hir(&whole).ok();
+    let automaton = automaton
+        .filter(|it| it.states().len() <= STATES_MAX)
+        .ok_or_else(|| format!("it needs more than {STATES_MAX} states"))?;
+    automaton.look_set_any().available().map_err(|error| error.to_string())?;
+    Ok(automaton)
 }
 
 /// Rewrites what `regex_syntax` would read differently from RE2.
@@ -229,7 +212,13 @@ fn repetition_length(text: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use regex_automata::nfa::thompson::pikevm::PikeVM;
+
     use super::*;
+
+    fn matches(matcher: &mut Matcher, name: &str) -> bool {
+        matcher.matches(name, &mut { usize::MAX }).expect("it has no limit")
+    }
 
     #[test]
     fn patterns_match_whole_names() {
@@ -254,15 +243,34 @@ mod tests {
             ("(a*)*b", "aab", &"a".repeat(249)),
         ];
         for (regex, matching, other) in cases {
-            let mut pattern = Pattern::compile(regex).expect(regex);
-            assert!(pattern.matches(matching) && !pattern.matches(other), "{regex}");
+            let matcher = &mut compile(regex).expect(regex);
+            assert!(matches(matcher, matching) && !matches(matcher, other), "{regex}");
         }
+    }
+
+    #[test]
+    fn the_work_for_sorted_names_hardly_depends_on_the_number_of_alternatives() {
+        let each = (0..2_000).map(|it| format!(r"(^t{it:04}\..+)"));
+        let matcher = &mut compile(&Vec::from_iter(each).join("|")).unwrap();
+        let names = (0..20_000).map(|it| format!("t{:04}.orders.{}", it / 5, it % 5));
+        let mut work = 60_000;
+        let found =
+            names.filter(|name| matcher.matches(name, &mut work).expect("it has work left"));
+        assert_eq!(found.count(), 10_000);
+    }
+
+    #[test]
+    fn one_name_can_take_several_slices() {
+        let (matcher, name) = (&mut compile("(?:.?){9000}").unwrap(), "a".repeat(100));
+        let mut slices = (1..).map(|slice| (slice, matcher.matches(&name, &mut 1)));
+        assert_eq!(slices.find(|it| it.1.is_some()), Some((101, Some(true))));
+        assert!(matches(matcher, "ab"), "it has dropped the states of that prefix");
     }
 
     #[test]
     fn invalid_and_oversized_patterns_are_rejected() {
         let deep = "(".repeat(2_000) + &")".repeat(2_000);
-        let oversized = [&*"a|".repeat(2_049), &deep, "((a{999}){999}){999}", "(.{1000}){5}"];
+        let oversized = [&*deep, "((a{999}){999}){999}", "(.{1000}){140}"];
         let invalid = ["[", "a)(b", "*", "a**", "a*+", r"(a)\1", "(?=a)", "a\\", r"\pé", r"\x{"];
         let classes = [
             "[a--]",
@@ -276,7 +284,7 @@ mod tests {
             r"\u0061",
         ];
         for regex in oversized.into_iter().chain(invalid).chain(classes) {
-            assert!(Pattern::compile(regex).is_err(), "{regex}");
+            assert!(compile(regex).is_err(), "{regex}");
         }
     }
 
@@ -285,12 +293,25 @@ mod tests {
         fn any_text_is_compiled_or_rejected_and_is_a_literal_when_quoted(
             regex in r"([\[\]{}()\\^:,|*+?.&~é0-2a-]|\\[QpPxw]|:\]){0,16}"
         ) {
-            if let Ok(mut pattern) = Pattern::compile(&regex) {
-                pattern.matches("a-0.");
+            if let Ok(mut matcher) = compile(&regex) {
+                matches(&mut matcher, "a-0.");
             }
             let name: String = regex.matches(|it: char| it.is_ascii()).collect();
-            let mut quoted = Pattern::compile(&format!(r"\Q{name}\E")).unwrap();
-            assert!(quoted.matches(&name) && !quoted.matches(&format!("{name}a")));
+            let quoted = &mut compile(&format!(r"\Q{name}\E")).unwrap();
+            assert!(matches(quoted, &name) && !matches(quoted, &format!("{name}a")));
+        }
+
+        #[test]
+        fn the_matcher_agrees_with_the_library_after_any_earlier_names(
+            regex in r"(([ab.-]|\[ab\]|\(a\|-b\))[*?]?|\\b|\\B|[|^$]){0,6}",
+            names in proptest::collection::vec("[ab-]{0,4}", 30),
+        ) {
+            let library = PikeVM::new_from_nfa(automaton(&regex).unwrap()).unwrap();
+            let mut matcher = compile(&regex).unwrap();
+            for name in names {
+                let found = std::iter::repeat_with(|| matcher.matches(&name, &mut 1)).flatten().next();
+                assert_eq!(found, Some(library.is_match(&mut library.create_cache(), &*name)));
+            }
         }
     }
 }

@@ -7,7 +7,11 @@ use metadata::Image;
 use protocol::Str;
 
 use super::group::Resolved;
-use super::pattern::Pattern;
+use super::matcher::Matcher;
+use super::pattern;
+
+/// The work for a name, besides matching it.
+const NAME_WORK: usize = 4;
 
 /// A resolution in progress, on a snapshot of the metadata.
 #[derive(Debug)]
@@ -18,7 +22,7 @@ pub(super) struct Resolver {
     /// The last one is being matched.
     regexes: Vec<Str>,
     /// Its compiled form and the next topic to test.
-    cursor: Option<(Pattern, Arc<str>)>,
+    cursor: Option<(Matcher, Arc<str>)>,
     matched: Vec<Str>,
 }
 
@@ -34,8 +38,8 @@ impl Resolver {
     /// Runs one slice. Returns an expression with its topics if the slice completed it.
     pub(super) fn run_slice(&mut self, now_ms: i64, work_max: usize) -> Option<(Str, Resolved)> {
         let regex = self.regexes.last()?;
-        let start = || Pattern::compile(regex).map(|pattern| (pattern, Arc::default()));
-        let (mut pattern, first) = match self.cursor.take().map_or_else(start, Ok) {
+        let start = || pattern::compile(regex).map(|matcher| (matcher, Arc::default()));
+        let (mut matcher, first) = match self.cursor.take().map_or_else(start, Ok) {
             Ok(cursor) => cursor,
             Err(error) => {
                 // Kafka stored it. The group keeps the topics that it has matched so far.
@@ -44,16 +48,14 @@ impl Resolver {
                 return None;
             }
         };
-        let mut work = 0;
+        let mut work = work_max;
         for (name, _) in self.image.topic_ids().range_from(&*first) {
-            if work >= work_max {
-                self.cursor = Some((pattern, Arc::clone(name)));
+            let Some(is_match) = matcher.matches(name, &mut work) else {
+                self.cursor = Some((matcher, Arc::clone(name)));
                 return None;
-            }
-            work += pattern.cost(name) + 4;
-            if pattern.matches(name)
-                && self.grants.allows(Operation::Describe, Resource::Topic, name)
-            {
+            };
+            work = work.saturating_sub(NAME_WORK);
+            if is_match && self.grants.allows(Operation::Describe, Resource::Topic, name) {
                 self.matched.push(Str::from(&**name));
             }
         }

@@ -8,7 +8,12 @@ use super::*;
 pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Groups, usize) {
     let (mut position, mut slices) = (Some(ReportPosition::default()), 0);
     while let Some(from) = position {
-        position = world.coordinator.machine().report(from, &mut { budget }, &mut groups);
+        position = world.coordinator.machine().report(
+            world.now().wall_ms,
+            from,
+            &mut { budget },
+            &mut groups,
+        );
         slices += 1;
     }
     (groups, slices)
@@ -17,7 +22,8 @@ pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Group
 /// A report that has room for so many further groups.
 pub(super) fn with_room(groups: usize) -> Groups {
     let (id, offsets) = (Str::new(), Vec::new());
-    let other = GroupReport { id, kind: "classic", state: "Empty", members: 0, offsets };
+    let other =
+        GroupReport { id, kind: "classic", state: "Empty", members: 0, is_idle: false, offsets };
     Groups { listed: vec![other; 2_000 - groups], ..Groups::default() }
 }
 
@@ -57,6 +63,25 @@ fn entries_beyond_the_report_limits_are_counted() {
     let nearly_full = Groups { listed: vec![groups.listed[0].clone(); 1_999], ..Groups::default() };
     let (groups, _) = report(&world, 100, nearly_full);
     assert_eq!((groups.listed.len(), groups.omitted), (2_000, 2));
+}
+
+#[test]
+fn idle_groups_give_way_to_those_with_members_or_recent_commits() {
+    let mut world = world();
+    for id in ["a", "b", "d"] {
+        world.round_trip(8, commit(id, "", -1, &[(TOPIC, 0, 5)]));
+    }
+    world.advance_ms(3_600_001);
+    world.round_trip(8, commit("c", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 7)]));
+    world.stable_group("e");
+    let listed = |groups: &Groups| {
+        let own = groups.listed.iter().filter(|it| !it.id.is_empty());
+        Vec::from_iter(own.map(|it| format!("{}{}", it.id, it.offsets.len()))).join(" ")
+    };
+    let (groups, _) = report(&world, 1, with_room(2));
+    assert_eq!((&*listed(&groups), groups.omitted, groups.offsets_listed), ("c2 e0", 3, 2));
+    let (groups, _) = report(&world, 1, Groups { offsets_listed: 19_997, ..Groups::default() });
+    assert_eq!((&*listed(&groups), groups.offsets_omitted), ("a0 b1 c2 d0 e0", 2));
 }
 
 #[test]

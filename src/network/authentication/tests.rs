@@ -137,12 +137,16 @@ fn a_login_has_a_size_limit_and_a_deadline() {
 }
 
 #[test]
-fn pending_logins_are_limited_and_time_out() {
+fn a_crowd_of_logins_waits_within_a_memory_limit_and_times_out() {
     let server = &mut server();
-    for _ in 0..PENDING_MAX + 3 {
+    let crowd = PENDING_BYTES_MAX / LOGIN_BYTES;
+    for _ in 0..crowd {
         connect(server, &[login("STUCK", "")]);
+        run(server, 0);
     }
-    for (ms, open) in [(0, PENDING_MAX), (29_999, PENDING_MAX), (30_000, 0)] {
+    let room = server.connection_count();
+    assert!((16_000..crowd).contains(&room), "{room}");
+    for (ms, open) in [(0, room), (29_999, room), (30_000, 0)] {
         run(server, ms);
         assert_eq!(server.connection_count(), open);
     }

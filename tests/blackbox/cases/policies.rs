@@ -62,7 +62,8 @@ fn automatic_creation_is_refused_except_for_internal_topics() {
     broker.client().commit_offset("g", "old", 0, 0);
     let connection = &mut broker.connection();
     let request = MetadataRequest { allow_auto_topic_creation: true, ..requests::metadata("new") };
-    await_that("a refusal", || errors(connection, 12, &request) == [ErrorCode::POLICY_VIOLATION]);
+    let unknown = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
+    assert_eq!(errors(connection, 12, &request), unknown);
     let mut join = streams_join("app", "m", "p", &["old"]);
     let changelog = TopicInfo { name: "app-log".into(), ..Default::default() };
     join.topology.as_mut().unwrap().subtopologies[0].state_changelog_topics.push(changelog);
@@ -70,6 +71,8 @@ fn automatic_creation_is_refused_except_for_internal_topics() {
         let statuses = connection.call_at(0, &join).unwrap().status.unwrap_or_default();
         statuses.iter().any(|it| it.status_detail.contains("app-log (POLICY_VIOLATION"))
     });
+    // The shard creates topics in order, so the first refusal has arrived too.
+    assert_eq!(errors(connection, 12, &request), unknown);
     run(&broker, &format!("cluster config --delete {KEY}")).ok();
     await_that("the topic exists", || errors(connection, 12, &request).is_empty());
 }
