@@ -404,6 +404,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has over 2 GiB of segments to copy: {{ $labels.cause }}."
 
+      - alert: CorelaneCompactionBehind
+        expr: corelane_compaction_wait_seconds > 6 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A log on {{ $labels.instance }} has been due for compaction for over six hours."
+
+      - alert: CorelaneCompactionOverdue
+        expr: |-
+          kafka_log_logcleaner_max_compaction_delay_secs > 3600
+          and on (job, namespace) corelane:cluster
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "A log on {{ $labels.instance }} exceeds max.compaction.lag.ms by over an hour."
+
+      - alert: CorelaneLogUncleanable
+        expr: |-
+          kafka_log_logcleanermanager_uncleanable_partitions_count > 0
+          and on (job, namespace) corelane:cluster
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "A corrupt segment in {{ $labels.logDirectory }} stops a compaction on {{ $labels.instance }}."
+
       - alert: CorelaneMoveStalled
         expr: corelane_moves_stalled > 0
         for: 5m

@@ -932,3 +932,48 @@ tests:
           - exp_labels: { job: events, instance: a, user: "alice", client_id: "app", quota: "request", severity: warning }
             exp_annotations:
               summary: "The request quota of user 'alice' and client id 'app' delays requests on a."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="events", instance="a"}'
+        values: 1x60
+      - series: 'corelane_ready{job="healthy", instance="a"}'
+        values: 1x60
+      - series: 'corelane_compaction_wait_seconds{job="events", instance="a"}'
+        values: 22000x60
+      - series: 'corelane_compaction_wait_seconds{job="healthy", instance="a"}'
+        values: 20000x60
+      - series: 'kafka_log_logcleaner_max_compaction_delay_secs{job="events", instance="a"}'
+        values: 4000x60
+      - series: 'kafka_log_logcleaner_max_compaction_delay_secs{job="healthy", instance="a"}'
+        values: 4000x20 0x40
+      - series: 'kafka_log_logcleaner_max_compaction_delay_secs{job="kafka", instance="a"}'
+        values: 4000x60
+      - series: 'kafka_log_logcleanermanager_uncleanable_partitions_count{job="events", instance="a", logDirectory="/data"}'
+        values: 1x60
+      - series: 'kafka_log_logcleanermanager_uncleanable_partitions_count{job="healthy", instance="a", logDirectory="/data"}'
+        values: 1x20 0x40
+      - series: 'kafka_log_logcleanermanager_uncleanable_partitions_count{job="kafka", instance="a", logDirectory="/data"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneCompactionBehind, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneCompactionBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A log on a has been due for compaction for over six hours."
+      - { alertname: CorelaneCompactionOverdue, eval_time: 29m, exp_alerts: [] }
+      - alertname: CorelaneCompactionOverdue
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A log on a exceeds max.compaction.lag.ms by over an hour."
+      - { alertname: CorelaneLogUncleanable, eval_time: 29m, exp_alerts: [] }
+      - alertname: CorelaneLogUncleanable
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: events, instance: a, logDirectory: /data, severity: warning }
+            exp_annotations:
+              summary: "A corrupt segment in /data stops a compaction on a."

@@ -78,9 +78,9 @@ impl Reporter {
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, sources: Sources<'_>) {
         if self.draft.is_none() && self.schedule.take_due(cx.now.mono) {
             let partitions = Vec::with_capacity(self.listed_replicas);
-            let (shard, disks) =
-                (cx.setup.shard, sources.replicas.log_manager().disk_work(cx.setup));
-            let report = DataReport { shard, partitions, disks, ..Default::default() };
+            let (shard, (disks, compaction)) =
+                (cx.setup.shard, sources.replicas.log_manager().disk_work(cx));
+            let report = DataReport { shard, partitions, disks, compaction, ..Default::default() };
             self.draft = Some((Box::new(report), Stage::Groups(GroupCursor::default())));
         }
         let Some((mut report, stage)) = self.draft.take() else { return };

@@ -64,9 +64,13 @@ pub struct CleaningLimits {
     pub hash_seed: u64,
 }
 
-/// The dirty part of a log that is due for cleaning.
+/// The dirty part of a log.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cleanable {
+    /// Whether `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
+    pub is_due: bool,
+    /// The clean and the dirty bytes, all of which a round reads.
+    pub bytes: u64,
     /// The dirty fraction of the cleanable bytes, from 0 to 1.
     pub dirty_ratio: f64,
     /// The dirty bytes.
@@ -90,6 +94,8 @@ pub(crate) struct Cleaner {
     uncleanable: Option<Offset>,
     /// The segment whose first timestamp is being read.
     reading_timestamp: Option<Offset>,
+    /// When `max.compaction.lag.ms` has last rolled the active segment.
+    rolled_at: Option<Instant>,
     round: Option<Box<Round>>,
 }
 
@@ -137,6 +143,11 @@ impl Cleaner {
         self.round.is_none() && self.reading_timestamp.is_none()
     }
 
+    /// Whether the deletion of the oldest segment should wait until its group is replaced.
+    pub(crate) fn needs_oldest_segment(&self, segments: &Segments) -> bool {
+        self.round.as_ref().is_some_and(|round| round.needs_oldest_segment(segments))
+    }
+
     /// Whether segments are being replaced, so that none may be deleted.
     pub(crate) fn is_swapping(&self) -> bool {
         self.round.as_ref().is_some_and(|round| round.is_swapping())
@@ -146,8 +157,33 @@ impl Cleaner {
         self.round.as_ref()?.resume_at()
     }
 
-    /// See [`crate::Log::cleanable`].
-    pub(crate) fn cleanable(
+    /// See [`crate::Log::is_uncleanable`].
+    pub(crate) fn is_blocked(&self, segments: &Segments) -> bool {
+        self.uncleanable.is_some_and(|base| base >= segments[0].base)
+    }
+
+    /// See [`crate::Log::compaction_deadline_ms`].
+    pub(crate) fn deadline_ms(&self, segments: &Segments, config: &LogConfig) -> Option<i64> {
+        let first = segments.index_containing(selection::dirty_from(segments, self.first_dirty));
+        selection::deadline_ms(config, &segments[first..segments.len() - 1])
+    }
+
+    /// Whether the active segment has reached `max.compaction.lag.ms`, and must be rolled now. That
+    /// is true at most once in this time, or records with old timestamps would each cause a round.
+    pub(crate) fn take_due_roll(&mut self, now: Now, cx: &CleanerContext<'_>) -> bool {
+        let first_timestamp = cx.segments.first_timestamp().unwrap_or(records::NO_TIMESTAMP);
+        let deadline_ms = selection::deadline_of(cx.config, cx.segments.active(), first_timestamp);
+        let lag_ms = u128::from(cx.config.max_compaction_lag_ms.unsigned_abs());
+        let is_due = deadline_ms < cx.expiry.earliest_ms(now)
+            && self.rolled_at.is_none_or(|at| now.mono.since(at).as_millis() >= lag_ms);
+        if is_due {
+            self.rolled_at = Some(now.mono);
+        }
+        is_due
+    }
+
+    /// See [`crate::Log::dirty_part`].
+    pub(crate) fn dirty_part(
         &mut self,
         now: Now,
         cx: &mut CleanerContext<'_>,
@@ -171,11 +207,12 @@ impl Cleaner {
             let (token, length) = (LogStep(Step::FirstTimestamp), HEADER_BYTES as u32);
             out.push(FileEffect::Read { token, file: cx.segments.log_of(it), position: 0, length });
         }
-        let dirty_ratio = dirty_bytes as f64 / (total_bytes(clean) + dirty_bytes) as f64;
-        let is_due = selection::is_overdue(now, cx.config, dirty)
+        let bytes = total_bytes(clean) + dirty_bytes;
+        let dirty_ratio = dirty_bytes as f64 / bytes as f64;
+        let is_due = selection::deadline_ms(cx.config, dirty).is_some_and(|at| at < now.wall_ms)
             || dirty_ratio > cx.config.min_cleanable_dirty_ratio;
         let dirty_offsets = cx.segments[end].base.0.abs_diff(dirty_from.0);
-        is_due.then_some(Cleanable { dirty_ratio, dirty_bytes, dirty_offsets })
+        Some(Cleanable { is_due, bytes, dirty_ratio, dirty_bytes, dirty_offsets })
     }
 
     pub(crate) fn on_first_timestamp(

@@ -72,8 +72,21 @@ pub struct DataReport {
     pub log_dirs: Vec<LogDirReport>,
     /// Its disk work in each of them.
     pub disks: Vec<DiskWork>,
+    /// How far its cleaner is behind.
+    pub compaction: CompactionBacklog,
     /// None without `remote.log.storage.system.enable`.
     pub tiering: Option<TieringReport>,
+}
+
+/// The maxima over the compacted logs of a shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CompactionBacklog {
+    /// The dirty fraction of a log's cleanable bytes, from 0 to 1.
+    pub dirty_ratio: f64,
+    /// The time by which a rolled segment has exceeded `max.compaction.lag.ms`.
+    pub delay: Duration,
+    /// The time for which a log has been due, including that of its running compaction.
+    pub wait: Duration,
 }
 
 /// One connection of a follower, as its leader sees it.
@@ -482,6 +495,12 @@ summable! {
         compactions_running,
         /// Completed compactions.
         compactions,
+        /// Logs that are due for compaction, including those that are being compacted.
+        compactions_due,
+        /// Their dirty bytes.
+        compaction_backlog_bytes,
+        /// Logs whose compaction stops at a corrupt segment.
+        uncleanable_logs,
         /// Bytes of deleted files that are being freed.
         pending_removal_bytes,
         /// Files of truncated committed records.

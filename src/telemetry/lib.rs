@@ -24,11 +24,11 @@ mod traffic;
 
 pub use balancer::{BalancerReport, MoveReport};
 pub use data::{
-    BrokerState, BusyPartition, CommittedOffset, CoordinatorCounts, DataReport, DeadLetterCounts,
-    Delegations, DiskWork, FollowerConnection, GroupCounters, GroupReport, Groups,
-    LedSharePartition, LogDirReport, OpenTransaction, PartitionReport, ReplicaCounts, ShardLoad,
-    ShareOffset, ShareOffsets, SharePartitionsReport, ShareStateCounts, TopicCounters, TopicReport,
-    Transactions,
+    BrokerState, BusyPartition, CommittedOffset, CompactionBacklog, CoordinatorCounts, DataReport,
+    DeadLetterCounts, Delegations, DiskWork, FollowerConnection, GroupCounters, GroupReport,
+    Groups, LedSharePartition, LogDirReport, OpenTransaction, PartitionReport, ReplicaCounts,
+    ShardLoad, ShareOffset, ShareOffsets, SharePartitionsReport, ShareStateCounts, TopicCounters,
+    TopicReport, Transactions,
 };
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};

@@ -54,6 +54,9 @@ struct Arguments {
     /// Run the storage workload with tiered topics and a faulty object store.
     #[arg(long, group = "workload")]
     tiering: bool,
+    /// Run clusters that must compact every dirty log while segments are deleted.
+    #[arg(long, group = "workload")]
+    compaction: bool,
     /// Run clusters that balance themselves while brokers come and go.
     #[arg(long, group = "workload")]
     balance: bool,
@@ -105,6 +108,8 @@ impl Arguments {
             Some(Focus::Storage)
         } else if self.journal {
             Some(Focus::Journal)
+        } else if self.compaction {
+            Some(Focus::Compaction)
         } else if self.balance {
             Some(Focus::Balance)
         } else if self.restarts {
@@ -277,6 +282,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Storage) => " --storage",
         Some(Focus::Journal) => " --journal",
         Some(Focus::Tiering) => " --tiering",
+        Some(Focus::Compaction) => " --compaction",
         Some(Focus::Balance) => " --balance",
         Some(Focus::Restarts) => " --restarts",
         Some(Focus::Damage) => " --damage",

@@ -26,6 +26,8 @@ pub(crate) struct LogBudgets {
     pub(crate) caches: SharedMemory,
     /// `log.cleaner.dedupe.buffer.size`.
     pub(crate) cleaner_memory: SharedMemory,
+    /// The offset maps of the cleaners' express lanes.
+    pub(crate) cleaner_reserve: SharedMemory,
     /// `log.cleaner.io.max.bytes.per.second`.
     pub(crate) cleaner_rate: SharedRate,
     /// The latest measurement of the node's memory.
@@ -84,6 +86,7 @@ impl LogBudgets {
         Self {
             caches: SharedMemory::new(cache_bytes),
             cleaner_memory: SharedMemory::new(0),
+            cleaner_reserve: SharedMemory::new(0),
             cleaner_rate: SharedRate::new(Burst::Saved(Duration::ZERO)),
             memory: Locked::default(),
             disks: (0..disks).map(disk).collect(),

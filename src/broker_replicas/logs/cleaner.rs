@@ -1,42 +1,62 @@
-//! Chooses the log to compact (`LogCleanerManager`): one at a time per shard, the dirtiest first.
-//! The log itself splits the compaction into short steps.
+//! Chooses the logs to compact (`LogCleanerManager`). The log itself splits a compaction into short
+//! steps.
 //!
-//! A compaction borrows as much of the node's dedupe buffer as its dirty records can need. Several
-//! small logs can be compacted at once, and a large one gets the whole buffer in its turn.
+//! A shard has two lanes, each for one compaction. The main lane takes the log that has waited
+//! longest, and borrows as much of the node's dedupe buffer as its dirty records can need. While it
+//! is busy or waits for that memory, the express lane takes the coordinators' logs and small ones,
+//! with a small map from the node's reserve. A long compaction therefore delays only large logs.
 
-use base::{Instant, MemoryWaiter, Random, SharedRate, Token};
+mod backlog;
+#[cfg(test)]
+mod tests;
+
+use base::{Instant, MemoryWaiter, Now, Random, SharedMemory, SharedRate, Token};
 use commitlog::{Cleanable, CleaningLimits};
 use config::SimpleSettings;
 use io_api::Tunable;
-use telemetry::DiskWork;
+use telemetry::{CompactionBacklog, DiskWork};
 
+use self::backlog::Backlog;
 use super::log_set::LogSet;
+use super::managed_log::ManagedLog;
 use crate::context::Context;
 use crate::setup::Setup;
 
-/// Concurrent compactions of a node, unless `log.cleaner.threads` is higher. Beside its offset map,
-/// each holds a read, a write and the indexes of one segment.
+/// Concurrent compactions in the main lanes of a node, unless `log.cleaner.threads` is higher.
+/// Beside its offset map, each holds a read, a write and the indexes of one segment.
 const COMPACTIONS_MAX: usize = 16;
+/// The same in its express lanes. Each has the smallest map of a main lane.
+const EXPRESS_COMPACTIONS_MAX: usize = 4;
+/// The largest small log, whose compaction takes a few seconds.
+const SMALL_BYTES_MAX: u64 = 256 << 20;
+/// Under a rate limit, a small log can also be read in this time.
+const SMALL_SECONDS_MAX: f64 = 10.0;
 /// Computing a dirty ratio walks the log's segments, so a scan is spread over turns.
 const LOGS_PER_TURN: Tunable = Tunable::new("logs scanned by the cleaner", 1, 512);
+
+const MAIN: usize = 0;
+const EXPRESS: usize = 1;
 
 /// The log cleaner of one shard.
 #[derive(Debug)]
 pub(super) struct Cleaner {
     is_enabled: bool,
     limits: Limits,
-    memory: MemoryWaiter,
     rate: SharedRate,
-    /// The log that waits for `memory`.
-    waiting: Option<Token>,
-    /// The log that was chosen last.
-    latest: Option<Token>,
-    /// Whether its compaction was aborted for new limits.
-    is_restarting: bool,
-    scan: Option<Scan>,
+    lanes: [Lane; 2],
+    backlog: Backlog,
+    /// The slot at which the scan continues.
+    scan: Option<usize>,
     /// The completed compactions by log directory.
     completed: Vec<u64>,
     random: Random,
+}
+
+#[derive(Debug)]
+struct Lane {
+    memory: MemoryWaiter,
+    /// The log that it has started. A compaction that is stopped can end without an event.
+    started: Option<Token>,
 }
 
 /// The settings of the node.
@@ -49,31 +69,24 @@ struct Limits {
     bytes_per_second: Option<f64>,
 }
 
-#[derive(Debug, Default)]
-struct Scan {
-    next: usize,
-    dirtiest: Option<(f64, Token)>,
-}
-
 impl Cleaner {
     pub(super) fn new(setup: &Setup, random: Random) -> Self {
         let (budgets, limits) = (&setup.budgets.logs, Limits::of(&setup.config.simple));
+        let lane = |memory: &SharedMemory| Lane { memory: memory.waiter(), started: None };
         Self {
             is_enabled: setup.config.simple.log_cleaner_enable,
             limits,
-            memory: budgets.cleaner_memory.waiter(),
             rate: budgets.cleaner_rate.clone(),
-            waiting: None,
-            latest: None,
-            is_restarting: false,
+            lanes: [&budgets.cleaner_memory, &budgets.cleaner_reserve].map(lane),
+            backlog: Backlog::default(),
             scan: None,
             completed: vec![0; budgets.disks.len()],
             random,
         }
     }
 
-    /// Takes the current limits. If they have changed, a running compaction starts again, because
-    /// it could take hours under the old ones (`LogCleaner.reconfigure`).
+    /// Takes the current limits. If they have changed, running compactions start again, because
+    /// they could take hours under the old ones (`LogCleaner.reconfigure`).
     pub(super) fn reconfigure(
         &mut self,
         cx: &mut Context<'_>,
@@ -87,93 +100,158 @@ impl Cleaner {
             self.rate.set_rate(cx.now.mono, None);
         }
         self.rate.set_rate(cx.now.mono, limits.bytes_per_second);
-        self.memory.memory().set_limit(limits.buffer_bytes);
-        if has_changed
-            && let Some(token) = self.latest
-            && logs.get(token).is_some_and(|log| log.is_open() && log.is_cleaning())
-        {
-            logs.run(cx, token, |log, _, effects, _| log.stop_cleaning(effects));
-            self.is_restarting = true;
-            self.start(logs);
+        self.lanes[MAIN].memory.memory().set_limit(limits.buffer_bytes);
+        let reserve_bytes = EXPRESS_COMPACTIONS_MAX * limits.map_bytes_min();
+        self.lanes[EXPRESS].memory.memory().set_limit(reserve_bytes);
+        for lane in [MAIN, EXPRESS] {
+            if has_changed
+                && let Some(token) = self.lanes[lane].started.take()
+                && logs.get(token).is_some_and(|log| log.is_open() && is_compacting(log))
+            {
+                logs.run(cx, token, |log, _, effects, _| log.stop_cleaning(effects));
+                self.start_scan();
+            }
         }
     }
 
-    /// A compaction has ended. Unless it has failed, the next one does not wait for the backoff.
-    pub(super) fn on_cleaned(&mut self, logs: &LogSet, directory: u16, has_progressed: bool) {
+    /// A round has ended, and the next log does not wait for the backoff. This one does if its
+    /// compaction has failed.
+    pub(super) fn on_cleaned(&mut self, token: Token, directory: u16, has_progressed: bool) {
         self.completed[usize::from(directory)] += u64::from(has_progressed);
-        if has_progressed || self.is_restarting {
-            self.start(logs);
+        let was_started = self.leave_lane(token);
+        if has_progressed {
+            self.backlog.remove(token);
+        } else if was_started {
+            self.backlog.on_failed(token);
         }
+        self.start_scan();
     }
 
-    /// Starts a scan for the dirtiest log, unless a scan or a compaction is running.
-    pub(super) fn start(&mut self, logs: &LogSet) {
-        let latest = self.latest.and_then(|token| logs.get(token));
-        if self.is_enabled && !latest.is_some_and(|log| log.is_cleaning()) {
-            self.scan.get_or_insert_default();
-        }
+    /// `log.cleaner.backoff.ms` has passed.
+    pub(super) fn on_backoff_ended(&mut self) {
+        self.backlog.retry_failed();
+        self.start_scan();
     }
 
-    pub(super) fn report(&self, logs: &LogSet, disks: &mut [DiskWork]) {
+    /// Adds the work in each log directory to `disks`, and returns the rest.
+    pub(super) fn report(
+        &self,
+        now: Now,
+        logs: &LogSet,
+        disks: &mut [DiskWork],
+    ) -> CompactionBacklog {
         disks.iter_mut().zip(&self.completed).for_each(|(disk, count)| disk.compactions = *count);
-        if let Some(log) = self.latest.and_then(|token| logs.get(token)) {
-            disks[usize::from(log.directory())].compactions_running = log.is_cleaning().into();
+        for log in self.lanes.iter().filter_map(|lane| lane.running(logs)) {
+            disks[usize::from(log.directory())].compactions_running += 1;
         }
+        self.backlog.report(now, logs, disks)
     }
 
     pub(super) fn cancel_scan(&mut self) {
-        (self.scan, self.waiting) = (None, None);
-        self.memory.cancel();
+        self.scan = None;
+        self.lanes.iter_mut().for_each(|lane| lane.memory.cancel());
     }
 
     #[inline]
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.memory.retry_at()
+        Instant::earliest(self.lanes.each_ref().map(|lane| lane.memory.retry_at()))
     }
 
     pub(super) fn is_scanning(&self) -> bool {
         self.scan.is_some()
     }
 
-    /// Continues the scan, and starts the compaction at its end. Moving logs are skipped.
+    /// Continues the scan, and fills the free lanes at its end. Moving logs are skipped.
     pub(super) fn advance(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         is_moving: impl Fn(Token) -> bool,
     ) {
-        if let Some(Scan { next, mut dirtiest }) = self.scan.take() {
-            let next = logs.scan(next, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
-                if let Some(it) = cleanable(cx, logs, token, &is_moving)
-                    && dirtiest.is_none_or(|(highest, _)| it.dirty_ratio > highest)
-                {
-                    dirtiest = Some((it.dirty_ratio, token));
-                }
+        let mut has_scanned = false;
+        if let Some(next) = self.scan {
+            self.scan = logs.scan(next, LOGS_PER_TURN.count(cx.setup.tuning), |logs, token| {
+                self.visit(cx, logs, token, is_moving(token));
             });
-            self.scan = next.map(|next| Scan { next, dirtiest });
-            if next.is_some() {
-                return;
-            }
-            self.waiting = dirtiest.map(|(_, token)| token);
-        } else if self.memory.retry_at().is_none_or(|at| cx.now.mono < at) {
-            return;
+            has_scanned = self.scan.is_none();
         }
-        // The log may have changed since it was chosen.
-        let chosen = self.waiting.take().filter(|token| logs.is_current(*token));
-        match chosen.and_then(|token| Some((token, cleanable(cx, logs, token, &is_moving)?))) {
-            Some((token, cleanable)) => self.clean(cx, logs, token, cleanable),
-            None => self.memory.cancel(),
+        if has_scanned {
+            self.backlog.retain(|token| logs.is_current(token));
+        }
+        for lane in [MAIN, EXPRESS] {
+            let retry_at = self.lanes[lane].memory.retry_at();
+            if has_scanned || retry_at.is_some_and(|at| at <= cx.now.mono) {
+                self.fill(cx, logs, lane, &is_moving);
+            }
         }
     }
 
-    /// Starts the compaction, or waits for its memory.
-    fn clean(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, token: Token, dirty: Cleanable) {
-        let Limits { buffer_bytes, map_bytes_max, load_factor, bytes_per_second } = self.limits;
-        let needed = dirty.map_bytes(load_factor).max(buffer_bytes / COMPACTIONS_MAX);
-        let Some(loan) = self.memory.borrow(cx.now.mono, needed.min(map_bytes_max)) else {
-            self.waiting = Some(token);
-            return;
-        };
+    fn start_scan(&mut self) {
+        if self.is_enabled {
+            self.scan.get_or_insert(0);
+        }
+    }
+
+    /// Rolls a log that has reached its deadline, and renews its entry in the backlog.
+    fn visit(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, token: Token, is_moving: bool) {
+        if !logs[token].config().compacted {
+            return self.backlog.remove(token);
+        }
+        logs[token].guard_expiry(cx.expiry_guard());
+        let dirty = logs.run(cx, token, |log, now, effects, _| {
+            if is_moving {
+                return None;
+            }
+            log.roll_for_compaction(now, effects);
+            let up_to = log.last_stable_offset();
+            log.dirty_part(now, up_to, effects)
+        });
+        // A log stays in the backlog until its compaction has succeeded.
+        if !is_compacting(&logs[token]) {
+            self.backlog.update(cx.now.mono, token, &logs[token], dirty);
+        }
+    }
+
+    /// Starts the next compaction in a lane that is free, or waits for its memory.
+    fn fill(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        lane: usize,
+        is_moving: impl Fn(Token) -> bool,
+    ) {
+        while self.lanes[lane].running(logs).is_none() {
+            let is_free = |token| logs.is_current(token) && !logs[token].is_cleaning();
+            let next = match lane {
+                MAIN => self.backlog.next(is_free),
+                _ => self.backlog.next_express(self.limits.small_bytes_max(), is_free),
+            };
+            let Some(token) = next else { break };
+            // The log may have changed since the scan.
+            logs[token].guard_expiry(cx.expiry_guard());
+            let dirty = logs.run(cx, token, |log, now, effects, _| {
+                let up_to = log.last_stable_offset();
+                log.cleanable(now, up_to, effects)
+            });
+            match dirty.filter(|_| !is_moving(token)) {
+                Some(dirty) => return self.clean(cx, logs, lane, (token, dirty)),
+                None => self.backlog.remove(token),
+            }
+        }
+        self.lanes[lane].memory.cancel();
+    }
+
+    fn clean(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        lane: usize,
+        (token, dirty): (Token, Cleanable),
+    ) {
+        let Limits { map_bytes_max, load_factor, bytes_per_second, .. } = self.limits;
+        let wanted = if lane == MAIN { dirty.map_bytes(load_factor) } else { 0 };
+        let bytes = wanted.max(self.limits.map_bytes_min()).min(map_bytes_max);
+        let Some(loan) = self.lanes[lane].memory.borrow(cx.now.mono, bytes) else { return };
         let limits = CleaningLimits {
             map_bytes: loan.amount(),
             map_load_factor: load_factor,
@@ -181,12 +259,25 @@ impl Cleaner {
             rate: bytes_per_second.map(|_| self.rate.clone()),
             hash_seed: self.random.next_u64(),
         };
-        (self.latest, self.is_restarting) = (Some(token), false);
+        self.leave_lane(token);
+        self.lanes[lane].started = Some(token);
+        self.backlog.on_started(cx.now.mono, token);
         logs.run(cx, token, |log, now, effects, events| {
             let (up_to, high_watermark) = (log.last_stable_offset(), log.high_watermark());
             log.clean(now, up_to, high_watermark, limits, effects, events);
         });
         logs.schedule_flush(token);
+    }
+
+    /// Returns whether a lane had started the log.
+    fn leave_lane(&mut self, token: Token) -> bool {
+        self.lanes.iter_mut().any(|lane| lane.started.take_if(|it| *it == token).is_some())
+    }
+}
+
+impl Lane {
+    fn running<'a>(&self, logs: &'a LogSet) -> Option<&'a ManagedLog> {
+        logs.get(self.started?).filter(|log| is_compacting(log))
     }
 }
 
@@ -204,72 +295,18 @@ impl Limits {
             bytes_per_second: (0.0..f64::MAX).contains(&rate).then(|| rate.max(1.0)),
         }
     }
+
+    fn map_bytes_min(self) -> usize {
+        self.buffer_bytes / COMPACTIONS_MAX
+    }
+
+    fn small_bytes_max(self) -> u64 {
+        let readable = self.bytes_per_second.map(|rate| (rate * SMALL_SECONDS_MAX) as u64);
+        readable.map_or(SMALL_BYTES_MAX, |bytes| bytes.min(SMALL_BYTES_MAX))
+    }
 }
 
-fn cleanable(
-    cx: &mut Context<'_>,
-    logs: &mut LogSet,
-    token: Token,
-    is_moving: impl Fn(Token) -> bool,
-) -> Option<Cleanable> {
-    if !logs[token].config().compacted || is_moving(token) {
-        return None;
-    }
-    logs[token].guard_expiry(cx.expiry_guard());
-    let up_to = logs[token].last_stable_offset();
-    logs.run(cx, token, |log, now, effects, _| log.cleanable(now, up_to, effects))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::logs::testing::{TestLogs, config};
-
-    fn dirty_log(test: &mut TestLogs, index: i32, policy: &str) -> Token {
-        let mut config = config(&[("cleanup.policy", policy)]);
-        config.log.segment_bytes = 100;
-        let token = test.open(index, config);
-        (0..3).for_each(|_| test.commit(token));
-        token
-    }
-
-    fn cleaner(cx: &mut Context<'_>, logs: &mut LogSet) -> Cleaner {
-        let (mut cleaner, setup) = (Cleaner::new(cx.setup, Random::new(1)), cx.setup);
-        cleaner.reconfigure(cx, logs, &setup.config.simple);
-        cleaner
-    }
-
-    #[test]
-    fn a_compaction_waits_for_the_nodes_buffer_and_returns_its_part() {
-        let mut test = TestLogs::new();
-        let token = dirty_log(&mut test, 0, "compact");
-        let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
-        let mut cleaner = cleaner(cx, logs);
-        let memory = cleaner.memory.memory().clone();
-        let mut others = memory.charge(memory.limit());
-        cleaner.start(logs);
-        cleaner.advance(cx, logs, |_| false);
-        assert!(!logs[token].is_cleaning());
-        others.resize(memory.limit() - memory.limit() / COMPACTIONS_MAX);
-        cx.now.mono = cleaner.next_timer().unwrap();
-        cleaner.advance(cx, logs, |_| false);
-        assert!(logs[token].is_cleaning() && cleaner.next_timer().is_none());
-        assert_eq!(memory.available(), 0);
-        logs[token].fail();
-        assert_eq!(memory.used(), others.amount());
-    }
-
-    #[test]
-    fn one_compacted_log_is_cleaned_at_a_time_and_never_a_moving_one() {
-        let mut test = TestLogs::new();
-        let tokens = [(0, "delete"), (1, "compact"), (2, "compact"), (3, "compact")];
-        let tokens = tokens.map(|(index, policy)| dirty_log(&mut test, index, policy));
-        let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
-        let mut cleaner = cleaner(cx, logs);
-        for _ in 0..2 {
-            cleaner.start(logs);
-            cleaner.advance(cx, logs, |token| token == tokens[1]);
-            assert_eq!(tokens.map(|token| logs[token].is_cleaning()), [false, false, true, false]);
-        }
-    }
+/// A repair is a round too, but it occupies no lane.
+fn is_compacting(log: &ManagedLog) -> bool {
+    log.is_cleaning() && !log.is_repairing()
 }

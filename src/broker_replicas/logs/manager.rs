@@ -15,7 +15,7 @@ use io_api::{FileOutcome, IoError};
 use protocol::ErrorCode;
 use replication_rules::OutOfRangeAction;
 use shard_messages::{DiskSpace, LogPosition, LogSize, PartitionKey};
-use telemetry::DiskWork;
+use telemetry::{CompactionBacklog, DiskWork};
 
 use super::cleaner::Cleaner;
 use super::config::PartitionConfig;
@@ -406,7 +406,7 @@ impl LogManager {
     }
 
     pub fn start_cleaning(&mut self) {
-        self.cleaner.start(&self.logs);
+        self.cleaner.on_backoff_ended();
     }
 
     pub fn reconfigure_cleaner(&mut self, cx: &mut Context<'_>, settings: &SimpleSettings) {
@@ -454,11 +454,11 @@ impl LogManager {
         current.chain(futures).chain(self.departing.clone()).collect()
     }
 
-    /// By log directory.
-    pub fn disk_work(&self, setup: &Setup) -> Vec<DiskWork> {
-        let mut disks = self.logs.scheduler.report(setup);
-        self.cleaner.report(&self.logs, &mut disks);
-        disks
+    /// The work by log directory, and how far compaction is behind.
+    pub fn disk_work(&self, cx: &Context<'_>) -> (Vec<DiskWork>, CompactionBacklog) {
+        let mut disks = self.logs.scheduler.report(cx.setup);
+        let backlog = self.cleaner.report(cx.now, &self.logs, &mut disks);
+        (disks, backlog)
     }
 
     pub fn logs_per_directory(&self, directories: usize) -> Vec<usize> {
@@ -682,7 +682,7 @@ impl LogManager {
             LogEvent::Moved => self.futures.on_source_renamed(cx, &mut self.logs, token),
             LogEvent::Cleaned { moved } => {
                 self.events.extend(moved.then_some(ReplicaEvent::Cleaned));
-                self.cleaner.on_cleaned(&self.logs, directory, moved);
+                self.cleaner.on_cleaned(token, directory, moved);
             }
             LogEvent::Closed { .. } => {
                 self.on_closed(token);

@@ -15,6 +15,9 @@
 //!
 //! A full disk discards a group that is being copied. A swap that has started is completed as soon
 //! as there is space for the names. Slices of an old segment stay readable under its new name.
+//!
+//! The oldest segments can be deleted during a round, which then continues at the first segment that
+//! is left. It keeps its map, and discards at most the group that it was copying.
 
 use std::ops::Range;
 
@@ -69,6 +72,8 @@ enum Stage {
     MarkingSwap(Box<Group>, Phase),
     DeletingOld(Swapped, Vec<FileRef>, Phase),
     Installing(Swapped, Phase),
+    /// The files of a group that has lost its first segment are removed.
+    Regrouping,
     Discarding,
 }
 
@@ -172,6 +177,15 @@ impl Round {
         self.stage.swap_phase().is_some()
     }
 
+    /// Whether a deletion of the oldest segment would discard a copy of records that stay.
+    pub(super) fn needs_oldest_segment(&self, segments: &Segments) -> bool {
+        let (Stage::Copying(group) | Stage::Sealing(group)) = &self.stage else { return false };
+        let end = segments.end_of(segments.index_containing(group.last));
+        !self.is_aborted
+            && group.output.segment.segment().base == segments[0].base
+            && end > segments.local_log_start_offset()
+    }
+
     pub(super) fn resume_at(&self) -> Option<Instant> {
         self.resume_at
     }
@@ -236,7 +250,8 @@ impl Round {
             outcome => outcome.done(),
         };
         let Err(cause) = result else { return Ok(()) };
-        let deletes = matches!(self.stage, Stage::DeletingOld(..) | Stage::Discarding);
+        let deletes =
+            matches!(self.stage, Stage::DeletingOld(..) | Stage::Regrouping | Stage::Discarding);
         match (cause.kind, self.stage.swap_phase()) {
             (IoErrorKind::NotFound, _) if deletes || self.is_retry => Ok(()),
             // A file that a full disk has refused to create is missing when its sync runs.
@@ -262,6 +277,9 @@ impl Round {
         cx: &mut CleanerContext<'_>,
         out: &mut LogEffects,
     ) -> bool {
+        if self.outstanding == 0 && !self.is_aborted {
+            self.skip_deleted_segments(cx.segments, out);
+        }
         if self.outstanding > 0 {
             return false;
         }
@@ -304,6 +322,24 @@ impl Round {
             None => tracing::info!(%partition, keys, read, written, "compaction aborted"),
         }
         end
+    }
+
+    fn skip_deleted_segments(&mut self, segments: &Segments, out: &mut LogEffects) {
+        let first = segments[0].base;
+        match &mut self.stage {
+            Stage::Mapping(cursor) if cursor.segment < first => {
+                *cursor = Cursor::at(segments, first);
+                self.scan.restart_at(first);
+            }
+            Stage::Copying(group) | Stage::Sealing(group)
+                if group.output.segment.segment().base < first =>
+            {
+                let effects = group.output.segment.discard(segments.directory(), STEP, out);
+                (self.stage, self.outstanding) = (Stage::Regrouping, effects as usize);
+                self.resume_at = None;
+            }
+            _ => {}
+        }
     }
 
     fn throttle(&mut self, now: Now, bytes: usize) {
@@ -375,6 +411,10 @@ impl Round {
                 segment.set_entries(swapped.entries);
                 segment.drop_positions();
                 self.start_group(cx, swapped.next, out)?
+            }
+            Stage::Regrouping => {
+                self.scan.restart_at(cx.segments[0].base);
+                self.start_group(cx, cx.segments[0].base, out)?
             }
             Stage::Discarding => return None,
         })

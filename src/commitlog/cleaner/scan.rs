@@ -151,7 +151,14 @@ impl Scan {
     pub(super) fn start_filtering(&mut self, first_segment: Offset) {
         // The map also covers the offsets that earlier rounds have removed.
         self.map.reach(Offset(self.dirty.end.0 - 1));
-        self.transactions = OpenTransactions::new(first_segment);
+        self.restart_at(first_segment);
+    }
+
+    /// Continues at the start of a segment. The transactions that were open are forgotten, because
+    /// their markers may have been skipped.
+    pub(super) fn restart_at(&mut self, segment: Offset) {
+        (self.transactions, self.current) = (OpenTransactions::new(segment), None);
+        self.drop_unprocessed();
     }
 
     pub(super) fn drop_unprocessed(&mut self) {

@@ -47,10 +47,19 @@ pub(super) fn cleanable_end(
     Some(segments[first..stable].iter().position(is_recent).map_or(stable, |recent| first + recent))
 }
 
-/// Whether a dirty segment is known to be older than `max.compaction.lag.ms`.
-pub(super) fn is_overdue(now: Now, config: &LogConfig, dirty: &[Segment]) -> bool {
-    let oldest = dirty.iter().filter_map(|it| it.first_timestamp.get().filter(|at| *at > 0)).min();
-    oldest.is_some_and(|oldest| oldest < now.wall_ms.saturating_sub(config.max_compaction_lag_ms))
+/// When `max.compaction.lag.ms` ends for the oldest of the `dirty` segments whose age is known.
+pub(super) fn deadline_ms(config: &LogConfig, dirty: &[Segment]) -> Option<i64> {
+    if config.max_compaction_lag_ms == i64::MAX {
+        return None;
+    }
+    let deadline = |it: &Segment| Some(deadline_of(config, it, it.first_timestamp.get()?));
+    dirty.iter().filter_map(deadline).min()
+}
+
+/// The same for one segment. Its modification time stands in for a missing timestamp.
+pub(super) fn deadline_of(config: &LogConfig, segment: &Segment, first_timestamp: i64) -> i64 {
+    let written_ms = if first_timestamp > 0 { first_timestamp } else { segment.modified_ms };
+    written_ms.saturating_add(config.max_compaction_lag_ms)
 }
 
 /// The index of the last segment of the first group in `candidates`. A group fits into one segment

@@ -1,5 +1,6 @@
 //! Logs that are cleaned, on a disk in memory.
 
+mod deadline;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -740,6 +741,7 @@ fn corrupt_batches_are_not_copied() {
     bench.disk.files.insert(Bench::path(name), damaged.clone());
     clean_all(&mut bench);
     assert_eq!(bench.content(name), damaged, "the segment is as it was");
+    assert!(bench.log.is_uncleanable());
     assert_eq!((bench.log.state(), files(&bench, ".cleaned")), (LogState::Open, 0));
     let up_to = bench.log.written_end_offset();
     assert_eq!(bench.log.cleanable(bench.now, up_to, &mut bench.out), None);

@@ -212,18 +212,20 @@ impl Log {
     }
 
     /// Deletes the oldest segment if it is sealed and below the local log start. The end of that
-    /// deletion, of a seal, of a cleaning round and of a write of the epochs each call this again.
+    /// deletion, of a seal, of a step of the cleaner and of a write of the epochs each call this
+    /// again. Unless the disk is full, it waits for a group that the cleaner is copying: a group
+    /// that started again after each deletion might never be completed.
     pub(super) fn delete_segments_below_start(&mut self, now: Now, out: &mut LogEffects) {
         if self.lifecycle.is_idle()
             && !self.deleter.is_deleting_segment()
             && !self.cleaner.is_swapping()
             && self.is_below_start(0)
+            && (self.needs_space || !self.cleaner.needs_oldest_segment(&self.segments))
             && self.segments[0].base < self.sealer.sealed_end(&self.segments)
             && !self.awaits_recorded_start(out)
             && (self.is_below_start(1) || !self.defer_maintenance())
         {
-            // A repair can take longer than the interval between two deletions.
-            if self.cleaner.repaired_segment().is_none_or(|it| it == self.segments[0].base) {
+            if self.cleaner.repaired_segment() == Some(self.segments[0].base) {
                 self.stop_cleaning(out);
             }
             let due = now.mono + self.config.file_delete_delay;
@@ -305,22 +307,58 @@ impl Log {
         self.cleaner.is_cleaning()
     }
 
-    /// The dirty part below the last stable offset `up_to`, if the log is due for cleaning. Unknown
-    /// timestamps are looked up for the next call.
+    /// Whether a corrupt segment keeps the cleaner from it and from all later segments.
+    pub fn is_uncleanable(&self) -> bool {
+        self.state() == LogState::Open && self.cleaner.is_blocked(&self.segments)
+    }
+
+    /// When `max.compaction.lag.ms` ends for the oldest dirty segment that is rolled, in
+    /// milliseconds since 1970. It also counts segments that cannot be cleaned yet.
+    pub fn compaction_deadline_ms(&self) -> Option<i64> {
+        let is_open = self.state() == LogState::Open;
+        is_open.then(|| self.cleaner.deadline_ms(&self.segments, &self.config))?
+    }
+
+    /// Rolls the active segment if its first batch is older than `max.compaction.lag.ms`, so that a
+    /// log without appends is cleaned too. Call it every `log.cleaner.backoff.ms`.
+    pub fn roll_for_compaction(&mut self, now: Now, out: &mut LogEffects) {
+        if self.may_clean() && self.can_roll() && !self.needs_space {
+            let (cleaner, cx) = self.cleaner();
+            if cleaner.take_due_roll(now, &cx) {
+                self.roll_empty(now, self.end_offset(), out);
+            }
+        }
+    }
+
+    /// The [dirty part](Log::dirty_part), if the log is due for cleaning.
     pub fn cleanable(
         &mut self,
         now: Now,
         up_to: Offset,
         out: &mut LogEffects,
     ) -> Option<Cleanable> {
-        let is_compacted = self.config.compact && !self.awaits_tiering_config();
-        if !is_compacted || !self.lifecycle.is_idle() || self.is_cleaning() || self.awaits_repair()
-        {
+        self.dirty_part(now, up_to, out).filter(|it| it.is_due)
+    }
+
+    /// The dirty part below the last stable offset `up_to`, if a round could start now. Unknown
+    /// timestamps are looked up for the next call.
+    pub fn dirty_part(
+        &mut self,
+        now: Now,
+        up_to: Offset,
+        out: &mut LogEffects,
+    ) -> Option<Cleanable> {
+        if !self.may_clean() || self.is_cleaning() {
             return None;
         }
         let up_to = self.rewritable_end(up_to, out);
         let (cleaner, mut cx) = self.cleaner();
-        cleaner.cleanable(now, &mut cx, up_to, out)
+        cleaner.dirty_part(now, &mut cx, up_to, out)
+    }
+
+    fn may_clean(&self) -> bool {
+        let is_compacted = self.config.compact && !self.awaits_tiering_config();
+        is_compacted && self.lifecycle.is_idle() && !self.awaits_repair()
     }
 
     /// Starts a cleaning round below the last stable offset `up_to`. [`LogEvent::Cleaned`] follows.
@@ -362,10 +400,8 @@ impl Log {
             Err(CleanerError::Fatal(cause)) => return Err(cause.into()),
         }
         self.advance_cleaner(now, out, events);
-        if !self.is_cleaning() {
-            // The log start offset may have advanced during the swap.
-            self.delete_segments_below_start(now, out);
-        }
+        // A deletion may have waited for the group or its swap.
+        self.delete_segments_below_start(now, out);
         Ok(())
     }
 

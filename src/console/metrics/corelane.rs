@@ -20,7 +20,7 @@ const SERVER: [Definition<ServerReport>; 4] = [
     ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
 ];
 
-const DISK: [Definition<DiskWork>; 13] = [
+const DISK: [Definition<DiskWork>; 15] = [
     ("write_bytes_per_second", "The recent rate of appends.", |it| it.write_bytes_per_second),
     ("dirty_bytes", "Appended bytes that are not written back.", |it| it.dirty_bytes),
     ("dirty_limit_bytes", "The dirty bytes at which appends wait.", |it| it.dirty_limit_bytes),
@@ -31,6 +31,8 @@ const DISK: [Definition<DiskWork>; 13] = [
     ("unverified_bytes", "Bytes that a recovery would validate.", |it| it.unverified_bytes),
     ("compactions_running", "Logs that are being compacted.", |it| it.compactions_running),
     ("compactions_total", "Completed compactions.", |it| it.compactions),
+    ("compactions_due", "Logs that are due for compaction.", |it| it.compactions_due),
+    ("compaction_backlog_bytes", "Their dirty bytes.", |it| it.compaction_backlog_bytes),
     ("pending_removal_bytes", "Bytes of deleted files that are being freed.", |it| {
         it.pending_removal_bytes
     }),
@@ -202,6 +204,9 @@ fn disks(out: &mut Exposition, sample: &Sample) {
     let each = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
     let each = each.map(|it| (labels([("path", &it.path.display())]), flag(it.is_full)));
     out.family("corelane_log_dir_full", "1 if it takes no records for lack of space.", each);
+    let wait = sample.node.data.iter().map(|shard| shard.compaction.wait).max();
+    let help = "The longest time for which a log has been due for compaction.";
+    out.single("corelane_compaction_wait_seconds", help, wait.map(|it| it.as_secs_f64()));
     for (definitions, divisor) in [(&DISK[..], 1.0), (&DISK_MICROS, 1e6)] {
         for (name, help, value) in definitions {
             let each = sample.node.log_dirs().map(|(it, work)| {

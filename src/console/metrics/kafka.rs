@@ -118,6 +118,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
         out.single("kafka_server_kafkaserver_brokerstate", "3 while it runs.", state);
         topics(out, sample);
         replicas(out, sample);
+        cleaner(out, sample);
         idle_share(out, sample, history);
     }
     let (read, written) = (process.disk_read_bytes, process.disk_write_bytes);
@@ -176,6 +177,21 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
     let offline = shards.map(|shard| shard.log_dirs.iter().filter(|it| !it.is_online).count());
     let offline = offline.max().map(|count| count as f64);
     out.single("kafka_log_logmanager_offlinelogdirectorycount", "Failed directories.", offline);
+}
+
+fn cleaner(out: &mut Exposition, sample: &Sample) {
+    let shards = sample.node.data.iter().map(|shard| shard.compaction);
+    let percent = shards.clone().map(|it| (100.0 * it.dirty_ratio).floor()).reduce(f64::max);
+    let help = "The highest dirty ratio of a compacted log.";
+    out.single("kafka_log_logcleanermanager_max_dirty_percent", help, percent);
+    let delay = shards.map(|it| it.delay.as_secs() as f64).reduce(f64::max);
+    let help = "The longest time by which a log exceeds max.compaction.lag.ms.";
+    out.single("kafka_log_logcleaner_max_compaction_delay_secs", help, delay);
+    let each = sample.node.log_dirs().map(|(it, work)| {
+        (labels([("logDirectory", &it.path.display())]), work.uncleanable_logs as f64)
+    });
+    let help = "Logs whose compaction stops at a corrupt segment.";
+    out.family("kafka_log_logcleanermanager_uncleanable_partitions_count", help, each);
 }
 
 /// A data shard is both network processor and request handler.

@@ -10,6 +10,7 @@ mod balance;
 mod burst;
 mod checkers;
 mod crowds;
+mod compaction;
 mod damage;
 mod degraded;
 mod expected_state;
@@ -48,6 +49,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Balance => balance::run(options),
         Focus::Restarts => restarts::run(options),
         Focus::Crowds => crowds::run(options),
+        Focus::Compaction => compaction::run(options),
         Focus::Damage => damage::run(options),
         Focus::Degraded => degraded::run(options),
         Focus::Healthy => degraded::run_healthy(options),
@@ -67,6 +69,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
+        Focus::Compaction => compaction::describe(seed),
         Focus::Damage => damage::describe(seed),
         Focus::Degraded | Focus::Healthy => degraded::describe(focus, seed),
         Focus::Crowds => format!("{:?}", Plan::for_crowds(&Random::new(seed))),

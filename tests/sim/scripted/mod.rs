@@ -7,6 +7,7 @@ mod admin;
 mod connections;
 mod data;
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,8 +18,10 @@ use sim_driver::{Crash, FaultPlan, World};
 pub use self::admin::Entity;
 pub use self::connections::{Connection, Connections, Pending};
 pub use self::data::{Record, batches, produce_request};
+use crate::history::Counts;
 use crate::node::{FIRST_DIRECTORY, Node, NodeSpec, RealNode};
-use crate::runner::{Options, Runner};
+use crate::runner::{Options, Report, Runner};
+use crate::violation::Violation;
 
 /// Names and values of configs.
 pub type Configs<'a> = &'a [(&'static str, &'a str)];
@@ -68,6 +71,12 @@ impl Cluster {
             runner.add_node(node);
         }
         Self { runner }
+    }
+
+    /// Like [`Runner::run`], for a workload with seeds.
+    pub fn run(mut self, script: impl FnOnce(&mut Self) -> Result<Counts, Violation>) -> Report {
+        let outcome = catch_unwind(AssertUnwindSafe(|| script(&mut self)));
+        self.runner.run(|_| outcome.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Starts all nodes, and waits until `brokers` brokers are unfenced and have learned of that.

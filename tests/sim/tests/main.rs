@@ -3,6 +3,7 @@
 mod admission;
 mod balance;
 mod boundaries;
+mod compaction;
 mod configs;
 mod crowds;
 mod damage_reports;

@@ -1,5 +1,6 @@
 //! Logs with transactions.
 
+mod deletions;
 mod recovery;
 
 use records::{Batch, Batches, ControlKey, ControlType, end_transaction_marker};
