@@ -451,6 +451,10 @@ impl Segments {
             self.list[*indexes.start()].base,
             "a compacted segment has the base offset of its group"
         );
+        // After a roll without an append, the last write is still in the group.
+        if self.list.get(indexes.end() + 1).is_some_and(|next| self.written_to.0 < next.base) {
+            self.written_to = (new.base, new.bytes);
+        }
         self.list.splice(indexes, [new]).collect()
     }
 

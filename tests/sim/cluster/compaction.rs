@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use base::Random;
+use base::{NodeId, Random};
 use bytes::Bytes;
 use protocol::ErrorCode;
 use records::Batch;
@@ -189,10 +189,12 @@ impl Plan {
         node: usize,
         crash: Crash,
     ) -> Result<(), Violation> {
-        let brokers = self.brokers();
+        let (brokers, id) = (self.brokers(), NodeId(node as i32 + 1));
+        let epoch = |it: &Cluster| it.image().broker(id).filter(|it| !it.fenced).map(|it| it.epoch);
+        let before = epoch(cluster);
         cluster.runner.crash(node, crash)?;
-        cluster.wait_until("it is fenced", |it| it.image().alive_brokers().count() < brokers);
         cluster.start(node);
+        cluster.wait_until("it has registered again", |it| epoch(it) > before);
         cluster.wait_until("the ISRs are complete", |it| {
             let mut partitions = topics.iter().map(|topic| it.partition(topic.name, 0));
             partitions.all(|it| it.leader.0 > 0 && it.isr.len() == brokers)
