@@ -542,6 +542,9 @@ fn topic(rng: &mut Random) -> Settings {
     ]);
     topic.extend(rng.chance(40).then(|| ("delete.retention.ms", "0".to_owned())));
     topic.extend(rng.chance(25).then(|| ("segment.ms", "100".to_owned())));
+    // The cleaner then rolls segments that never fill.
+    let is_large = topic.iter().any(|(_, value)| value == "1000000");
+    topic.extend(is_large.then(|| ("max.compaction.lag.ms", "300".to_owned())));
     topic
 }
 
