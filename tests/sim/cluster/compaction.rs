@@ -199,7 +199,9 @@ impl Plan {
             let mut partitions = topics.iter().map(|topic| it.partition(topic.name, 0));
             partitions.all(|it| it.leader.0 > 0 && it.isr.len() == brokers)
         });
-        cluster.run_ms(1_000);
+        cluster.wait_until("the leader has recovered its log", |it| {
+            it.fetch(TRIMMED, SEGMENTS as i64).error_code == ErrorCode::NONE
+        });
         Ok(())
     }
 }
