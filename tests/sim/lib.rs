@@ -14,6 +14,7 @@ mod checkers;
 mod client;
 pub mod cluster;
 mod commits;
+pub mod compaction;
 pub mod coverage;
 pub mod excuses;
 pub mod fault;

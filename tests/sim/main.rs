@@ -11,7 +11,7 @@ use sim::history::Counts;
 use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::scenario::Scenario;
-use sim::single;
+use sim::{compaction, single};
 use sim_driver::{CrashPoint, Moment, Survivors};
 
 /// The default of `--trace`.
@@ -98,7 +98,7 @@ impl Arguments {
             && (self.kind.is_empty() || self.kind.contains(&Damage::of(seed)))
     }
 
-    /// `None` for a single node.
+    /// `None` for a single node, and for `--compaction`.
     fn cluster_focus(&self, seed: u64) -> Option<Focus> {
         if self.transactions {
             Some(Focus::Transactions)
@@ -108,8 +108,6 @@ impl Arguments {
             Some(Focus::Storage)
         } else if self.journal {
             Some(Focus::Journal)
-        } else if self.compaction {
-            Some(Focus::Compaction)
         } else if self.balance {
             Some(Focus::Balance)
         } else if self.restarts {
@@ -257,6 +255,7 @@ fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
     let options = Options { seed, planted: arguments.plant, trace_lines };
     match arguments.cluster_focus(seed) {
         Some(focus) => cluster::run_with(focus, options),
+        None if arguments.compaction => compaction::run(options),
         None => single::run(Scenario::node, options),
     }
 }
@@ -269,6 +268,8 @@ fn show(seed: u64, arguments: &Arguments) {
     }
     if let Some(focus) = arguments.cluster_focus(seed) {
         println!("{}", cluster::describe(focus, seed));
+    } else if arguments.compaction {
+        println!("{}", compaction::describe(seed));
     }
     match report.outcome {
         Ok(_) => println!("seed {seed}: nondeterministic, the rerun passed"),
@@ -282,7 +283,6 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Storage) => " --storage",
         Some(Focus::Journal) => " --journal",
         Some(Focus::Tiering) => " --tiering",
-        Some(Focus::Compaction) => " --compaction",
         Some(Focus::Balance) => " --balance",
         Some(Focus::Restarts) => " --restarts",
         Some(Focus::Damage) => " --damage",
@@ -290,6 +290,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Degraded) => " --degraded",
         Some(Focus::Healthy) => " --healthy",
         Some(_) => " --cluster",
+        None if arguments.compaction => " --compaction",
         None => "",
     };
     println!("replay it with: cargo xtask sim{cluster} --seed {seed}{plant} --trace 1000");

@@ -9,7 +9,6 @@ mod actors;
 mod balance;
 mod burst;
 mod checkers;
-mod compaction;
 mod crowds;
 mod damage;
 mod degraded;
@@ -49,7 +48,6 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Balance => balance::run(options),
         Focus::Restarts => restarts::run(options),
         Focus::Crowds => crowds::run(options),
-        Focus::Compaction => compaction::run(options),
         Focus::Damage => damage::run(options),
         Focus::Degraded => degraded::run(options),
         Focus::Healthy => degraded::run_healthy(options),
@@ -69,7 +67,6 @@ pub fn describe(focus: Focus, seed: u64) -> String {
     match focus {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
-        Focus::Compaction => compaction::describe(seed),
         Focus::Damage => damage::describe(seed),
         Focus::Degraded | Focus::Healthy => degraded::describe(focus, seed),
         Focus::Crowds => format!("{:?}", Plan::for_crowds(&Random::new(seed))),

@@ -52,9 +52,6 @@ pub enum Focus {
     /// Storage events on logs that are synced through journals.
     #[value(skip)]
     Journal,
-    /// Compaction while segments are deleted, also with its own seeds.
-    #[value(skip)]
-    Compaction,
     /// Continuous balancing while brokers come and go, also with its own seeds.
     #[value(skip)]
     Balance,

@@ -1,6 +1,6 @@
 //! Every dirty log is compacted.
 
-use sim::cluster::{Focus, run_with};
+use sim::compaction::run;
 use sim::node::{FIRST_DIRECTORY, NodeSpec, RealNode};
 use sim::runner::Options;
 use sim::scripted::{Cluster, Entity, batches};
@@ -11,7 +11,7 @@ const SEEDS: u64 = 6;
 #[test]
 fn every_dirty_log_is_compacted_while_segments_are_deleted() {
     for seed in 0..SEEDS {
-        match run_with(Focus::Compaction, Options { seed, ..Options::default() }).outcome {
+        match run(Options { seed, ..Options::default() }).outcome {
             Ok(counts) => assert!(counts.compacted > 10, "{counts}"),
             Err(violation) => {
                 panic!("{violation}\nreplay it with: cargo xtask sim --compaction --seed {seed}")

@@ -46,7 +46,8 @@ struct Topic {
     keys: Vec<String>,
 }
 
-pub(super) fn run(options: Options) -> Report {
+/// Runs one seed.
+pub fn run(options: Options) -> Report {
     let random = Random::new(options.seed);
     let plan = Plan::draw(&random);
     let (faults, client) = (plan.faults.clone(), Connections::default());
@@ -63,7 +64,8 @@ pub(super) fn run(options: Options) -> Report {
     })
 }
 
-pub(super) fn describe(seed: u64) -> String {
+/// The nodes, faults and settings of a seed.
+pub fn describe(seed: u64) -> String {
     format!("{:?}", Plan::draw(&Random::new(seed)))
 }
 
