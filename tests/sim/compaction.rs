@@ -160,7 +160,9 @@ impl Plan {
         for step in 0..STEPS_MAX {
             cluster.write(TRIMMED, (&format!("new {step}"), Some(&VALUE)));
             if !self.has_retention {
-                let request = delete_records(TRIMMED, step as i64 + 1);
+                let mut request = delete_records(TRIMMED, step as i64 + 1);
+                // The followers confirm it with their next Fetch.
+                request.timeout_ms = 30_000;
                 let response = cluster.call(cluster.leader(TRIMMED, 0), &request);
                 let error = response.topics[0].partitions[0].error_code;
                 ensure(error == ErrorCode::NONE, || format!("DeleteRecords fails: {error:?}"))?;
