@@ -35,7 +35,8 @@ pub(crate) struct Damage {
     pub(crate) kind: DamageKind,
     /// The segment is intact below this offset.
     pub(crate) from: Offset,
-    /// Whether no replica can repair it. Corruption then no longer delays compaction and uploads.
+    /// Whether no replica can repair it. Corruption then no longer delays compaction and uploads,
+    /// and a mere gap no longer delays readers.
     pub(crate) has_failed: bool,
     /// Whether the damage has prevented the check for a gap after the segment.
     pub(crate) is_end_unchecked: bool,
@@ -69,9 +70,15 @@ impl Integrity {
             && self.unverified.is_empty())
     }
 
+    /// The segments that have no file.
+    pub(crate) fn fileless(&self) -> impl Iterator<Item = Offset> {
+        self.damaged.iter().filter(|it| it.1.kind != DamageKind::Corrupt).map(|it| *it.0)
+    }
+
     /// The segments that a reader must not skip.
     pub(crate) fn missing(&self) -> impl Iterator<Item = Offset> {
-        self.damaged.iter().filter(|it| it.1.kind != DamageKind::Corrupt).map(|it| *it.0)
+        let is_tolerated = |it: &Damage| it.kind == DamageKind::Gap && it.has_failed;
+        self.fileless().filter(move |base| !self.damaged.get(base).is_some_and(is_tolerated))
     }
 
     /// Removes the traces among `offsets`, and returns whether there were any.

@@ -25,6 +25,8 @@ use crate::logs::{LogManager, ManagedLog};
 
 /// After this many failed attempts in a row, the log stops waiting for its repair.
 const FAILURES_MAX: u32 = 4;
+/// After this many, which take about ten seconds, readers stop waiting at gaps that may be harmless.
+const GAP_FAILURES_MAX: u32 = 5;
 /// How long incomplete replicas stay out of their ISRs. Each has to catch up afterwards.
 const HOLD_MAX: Duration = Duration::from_secs(300);
 /// How long a rewrite waits for its next batches, for example during an election or a throttle.
@@ -455,6 +457,11 @@ impl Step<'_, '_> {
         });
         if has_failed {
             self.storage.allow_fetching(self.token);
+        }
+        let log = &mut self.storage.logs_mut()[self.token];
+        if failures >= GAP_FAILURES_MAX && log.tolerate_gaps() {
+            let partition = log.partition();
+            tracing::warn!(%partition, "cannot compare a gap with every replica; readers skip it");
         }
         // Rewrites that keep failing must not keep the disk busy.
         let wasted =

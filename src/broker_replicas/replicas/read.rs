@@ -111,7 +111,11 @@ impl Reader {
         let request = |up_to| read_request(mode, part, budget, up_to);
         let Some(follower) = mode.follower else {
             let request = request(log.readable_end(mode.read_committed));
-            return match read_records(cx, logs, token, request, mode.read_committed, fetched)? {
+            let result = match mode.source == FetchSource::Repair && is_in_doubt(log, part.offset) {
+                true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                false => read_records(cx, logs, token, request, mode.read_committed, fetched)?,
+            };
+            return match result {
                 // Waiting for `fetch.min.bytes` would only let this partition fall behind.
                 Ok(()) if fetched.bytes > 0 && fetched.readiness.reaches(request.bytes_max) => {
                     fetched.readiness = Readiness::IMMEDIATE;
@@ -217,6 +221,12 @@ fn read_request(
     // The first batch of a response is returned however large it is.
     let at_least_one = budget == mode.bytes_max;
     ReadRequest { offset: part.offset, up_to, bytes_max: part.bytes_max.min(budget), at_least_one }
+}
+
+/// Consumers may skip such a gap, but another replica's repair must not take it for evidence.
+#[cold]
+fn is_in_doubt(log: &Log, offset: Offset) -> bool {
+    log.is_doubtful(offset) && log.missing_until(offset).is_some()
 }
 
 /// Whether the topic was deleted while a consumer waited. At the first read, this shard may merely

@@ -223,7 +223,7 @@ impl Log {
     /// A truncation has reloaded the segments from the files, which the missing ones lack.
     pub(super) fn reload_damage(&mut self) {
         let active = self.segments.active().base;
-        for base in self.integrity.missing().filter(|base| *base < active) {
+        for base in self.integrity.fileless().filter(|base| *base < active) {
             if self.segments[self.segments.index_from(base.plus(1))].base > self.log_start_offset()
             {
                 self.segments.insert_placeholder(base);

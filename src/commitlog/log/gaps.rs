@@ -42,6 +42,13 @@ impl Log {
         }
     }
 
+    /// Lets readers cross the doubtful gaps between segments, as in Kafka, although those may yet be
+    /// confirmed. Returns whether any has held up readers until now.
+    pub fn tolerate_gaps(&mut self) -> bool {
+        let gaps = self.integrity.damaged.values_mut().filter(|it| it.kind == DamageKind::Gap);
+        gaps.fold(false, |is_new, gap| !std::mem::replace(&mut gap.has_failed, true) || is_new)
+    }
+
     fn doubtful_gaps(&self) -> impl Iterator<Item = Range<Offset>> {
         let inner = self.integrity.damaged.iter().filter(|(_, it)| it.kind == DamageKind::Gap);
         let inner = inner.map(|(base, _)| *base..self.segment_end(*base));

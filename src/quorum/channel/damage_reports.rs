@@ -11,6 +11,8 @@ use shard_messages::{Message, Request};
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// That time while logs are opening, because each joins its ISR at once.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
+/// The checks after a start can take hours. Only damage that they find counts for longer than this.
+const DOUBT_MAX: Duration = Duration::from_secs(300);
 /// A log that is moving between shards can be absent from one round, and its old shard can be the
 /// first to reply in the next. Its damage must stay known, or a reassignment could complete.
 const REPLIES_KEPT: usize = 3;
@@ -19,6 +21,8 @@ const REPLIES_KEPT: usize = 3;
 pub(super) struct DamageReporter {
     shards: Vec<ShardFindings>,
     next_round_at: Instant,
+    /// When the first round began.
+    started_at: Option<Instant>,
     /// The findings of all shards.
     report: DamageReport,
 }
@@ -37,6 +41,7 @@ impl DamageReporter {
         Self {
             shards: vec![ShardFindings::default(); data_shards.into()],
             next_round_at: Instant::ZERO,
+            started_at: None,
             report: DamageReport::starting(),
         }
     }
@@ -51,6 +56,7 @@ impl DamageReporter {
         if now < self.next_round_at {
             return;
         }
+        self.started_at.get_or_insert(now);
         self.next_round_at =
             now + if self.report.is_starting { STARTUP_INTERVAL } else { COLLECTION_INTERVAL };
         for (shard, findings) in (0..).map(ShardId).zip(&mut self.shards) {
@@ -65,6 +71,9 @@ impl DamageReporter {
     pub(super) fn on_reply(&mut self, shard: ShardId, mut reply: DamageReport) -> bool {
         let findings = &mut self.shards[usize::from(shard.0)];
         findings.is_awaited = false;
+        if self.started_at.is_some_and(|at| self.next_round_at.since(at) > DOUBT_MAX) {
+            (reply.is_starting, reply.is_verifying) = (false, false);
+        }
         let was_starting = !findings.has_started;
         findings.has_started |= !std::mem::take(&mut reply.is_starting);
         if !was_starting && findings.replies.iter().all(|it| *it == reply) {
@@ -101,6 +110,18 @@ mod tests {
     use base::{Offset, PartitionIndex, Uuid};
 
     use super::*;
+
+    #[test]
+    fn unfinished_checks_are_reported_for_five_minutes_at_most() {
+        let (mut reporter, mut reply) = (DamageReporter::new(1), DamageReport::starting());
+        reply.is_verifying = true;
+        for seconds in 0..400 {
+            reporter.poll(Instant::ZERO + Duration::from_secs(seconds), &mut Effects::default());
+            reporter.on_reply(ShardId(0), reply.clone());
+            let flags = [reporter.report.is_starting, reporter.report.is_verifying];
+            assert!((300..305).contains(&seconds) || flags == [seconds < 300; 2], "{seconds}");
+        }
+    }
 
     #[test]
     fn a_log_that_moves_between_shards_stays_in_the_report() {

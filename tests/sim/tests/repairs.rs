@@ -121,17 +121,45 @@ fn the_gaps_of_an_earlier_compaction_are_no_loss() {
     assert_eq!(stored(&mut cluster, DAMAGED), before);
 }
 
-#[test]
-fn the_gaps_between_kafkas_segments_are_no_damage() {
-    let mut cluster = once_compacted();
-    // Kafka names a follower's segment after its first batch.
-    let renamed = segments(&mut cluster, DAMAGED).remove(2);
-    let (first, _) = records_in(&mut cluster, DAMAGED, &renamed).remove(0);
+/// Kafka names a follower's segment after its first batch. Returns that offset.
+fn rename_like_kafka(cluster: &mut Cluster) -> i64 {
+    let renamed = segments(cluster, DAMAGED).remove(2);
+    let (first, _) = records_in(cluster, DAMAGED, &renamed).remove(0);
     let new_path = renamed.with_file_name(format!("{first:020}.log"));
     assert_ne!(new_path, renamed);
     let bytes = cluster.world().disk(DAMAGED).peek(&renamed).expect("it exists").to_vec();
-    remove(&mut cluster, &renamed);
+    remove(cluster, &renamed);
     cluster.world().disk(DAMAGED).install(&new_path, &bytes);
+    first
+}
+
+#[test]
+fn readers_cross_a_gap_that_an_absent_replica_leaves_in_doubt() {
+    let mut cluster = once_compacted();
+    cluster.start(DAMAGED);
+    cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
+    cluster.stop(0);
+    cluster.stop(DAMAGED);
+    let first = rename_like_kafka(&mut cluster);
+    cluster.start(DAMAGED);
+    cluster.wait_until("it leads", |it| it.partition("t", 0).leader.0 == DAMAGED as i32 + 1);
+    cluster.run_ms(1_000);
+    let is_readable = |it: &mut Cluster| it.fetch("t", first - 1).error_code == ErrorCode::NONE;
+    let waited_ms = cluster.time_until(20_000, 500, is_readable);
+    assert!(waited_ms.is_some_and(|it| it > 0), "{waited_ms:?}");
+    assert_eq!(cluster.list_offset("t", 0), records_in_first(&mut cluster));
+    assert_eq!(counts(&mut cluster).damages, 0);
+}
+
+fn records_in_first(cluster: &mut Cluster) -> i64 {
+    let files = segments(cluster, DAMAGED);
+    files.iter().find_map(|it| records_in(cluster, DAMAGED, it).first().map(|it| it.0)).unwrap()
+}
+
+#[test]
+fn the_gaps_between_kafkas_segments_are_no_damage() {
+    let mut cluster = once_compacted();
+    let first = rename_like_kafka(&mut cluster);
     cluster.start(DAMAGED);
     cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
     let counts = counts(&mut cluster);
