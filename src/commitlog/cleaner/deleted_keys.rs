@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use base::{Map, Offset};
+use base::Offset;
 use io_api::Tuning;
 use records::StoredBatch;
 
@@ -131,7 +131,7 @@ impl DeletedKeys {
                 map: &self.map,
                 now_ms: i64::MIN,
                 new_horizon: None,
-                last_records: &Map::from_iter([(header.producer_id, last)]),
+                last_record: Some(last),
                 high_watermark: Offset(-1),
             };
             match filter.advance(&stored.batch, &mut filtering, &mut budget) {

@@ -15,7 +15,7 @@
 //! batch without retained records is removed, unless it carries the last sequence or epoch of its
 //! producer, or ends at the high watermark, which consumers must reach.
 
-use base::{Map, Offset, ProducerEpoch, ProducerId};
+use base::{Offset, ProducerEpoch};
 use records::{Batch, BatchError, RetainedRecords, without_records};
 
 use super::{CleaningBudget, Corruption, Fate, KeyedRecord, OffsetMap, Ordered, OrderedKeys};
@@ -28,7 +28,8 @@ pub(crate) struct Filter<'a> {
     pub(crate) now_ms: i64,
     /// The delete horizon of the batches that need one. `None` leaves that to a later round.
     pub(crate) new_horizon: Option<i64>,
-    pub(crate) last_records: &'a Map<ProducerId, LastRecord>,
+    /// The last record of the batch's producer, if the log knows that producer.
+    pub(crate) last_record: Option<LastRecord>,
     pub(crate) high_watermark: Offset,
 }
 
@@ -207,12 +208,11 @@ impl Filter<'_> {
 
     fn keeps_empty(&self, batch: &Batch) -> bool {
         let header = batch.header();
-        let last_record = self.last_records.get(&header.producer_id);
-        let is_last_of_producer = match last_record.filter(|_| header.has_producer_id()) {
+        let is_last_of_producer = match self.last_record.filter(|_| header.has_producer_id()) {
             None => false,
-            Some(LastRecord::Data(offset)) => header.last_offset() == *offset,
+            Some(LastRecord::Data(offset)) => header.last_offset() == offset,
             Some(LastRecord::Marker(epoch)) => {
-                header.is_control() && header.producer_epoch == *epoch
+                header.is_control() && header.producer_epoch == epoch
             }
         };
         is_last_of_producer || header.next_offset() == self.high_watermark
@@ -222,6 +222,7 @@ impl Filter<'_> {
 #[cfg(test)]
 mod tests {
     use base::ProducerEpoch;
+    use base::ProducerId;
     use records::{BatchBuilder, Compression, GZIP_LEVEL_DEFAULT, NewRecord, Record};
 
     use super::*;
@@ -266,13 +267,13 @@ mod tests {
         now_ms: i64,
         high_watermark: Offset,
     ) -> Filtered {
-        let last_records = [
-            (ProducerId(7), LastRecord::Data(Offset(11))),
-            (ProducerId(9), LastRecord::Marker(ProducerEpoch(4))),
-        ];
-        let last_records = &last_records.into_iter().collect();
+        let last_record = match batch.header().producer_id {
+            ProducerId(7) => Some(LastRecord::Data(Offset(11))),
+            ProducerId(9) => Some(LastRecord::Marker(ProducerEpoch(4))),
+            _ => None,
+        };
         let filter =
-            Filter { map, now_ms, new_horizon: Some(now_ms + 100), last_records, high_watermark };
+            Filter { map, now_ms, new_horizon: Some(now_ms + 100), last_record, high_watermark };
         let mut filtering = Filtering::new(batch, fate, SEED).expect("it is whole");
         loop {
             // Pauses after each record, which must not change the result.

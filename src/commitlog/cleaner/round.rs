@@ -24,10 +24,8 @@ use std::ops::Range;
 use base::{Duration, ExpiryGuard, Instant, Now, Offset, SharedRate};
 use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
-use super::scan::{Cursor, Output, Scan};
-use super::{
-    CleanedSegment, CleanerContext, CleanerError, CleaningLimits, LastRecord, Patch, selection,
-};
+use super::scan::{Cursor, Scan};
+use super::{CleanedSegment, CleanerContext, CleanerError, CleaningLimits, Patch, selection};
 use crate::index::EntryCounts;
 use crate::integrity::{Damage, DamageKind};
 use crate::names;
@@ -89,7 +87,7 @@ enum Phase {
 struct Group {
     last: Offset,
     cursor: Cursor,
-    output: Output,
+    output: CleanedSegment,
     written_back: u32,
     /// In a repair, the offsets of the segment that the output does not cover.
     unrepaired: Option<Range<Offset>>,
@@ -182,7 +180,7 @@ impl Round {
         let (Stage::Copying(group) | Stage::Sealing(group)) = &self.stage else { return false };
         let end = segments.end_of(segments.index_containing(group.last));
         !self.is_aborted
-            && group.output.segment.segment().base == segments[0].base
+            && group.output.segment().base == segments[0].base
             && end > segments.local_log_start_offset()
     }
 
@@ -214,7 +212,7 @@ impl Round {
         let Some(resume_at) = self.resume_at.take() else { return false };
         match &mut self.stage {
             Stage::Copying(group) => {
-                let effects = group.output.segment.discard(cx.segments.directory(), STEP, out);
+                let effects = group.output.discard(cx.segments.directory(), STEP, out);
                 (self.stage, self.outstanding) = (Stage::Discarding, effects as usize);
                 return false;
             }
@@ -332,9 +330,9 @@ impl Round {
                 self.scan.restart_at(first);
             }
             Stage::Copying(group) | Stage::Sealing(group)
-                if group.output.segment.segment().base < first =>
+                if group.output.segment().base < first =>
             {
-                let effects = group.output.segment.discard(segments.directory(), STEP, out);
+                let effects = group.output.discard(segments.directory(), STEP, out);
                 (self.stage, self.outstanding) = (Stage::Regrouping, effects as usize);
                 self.resume_at = None;
             }
@@ -383,7 +381,7 @@ impl Round {
                 }
             },
             Stage::Copying(group) | Stage::Sealing(group) if self.is_aborted => {
-                group.output.segment.discard(cx.segments.directory(), STEP, out);
+                group.output.discard(cx.segments.directory(), STEP, out);
                 Stage::Discarding
             }
             Stage::Patching(patch) if self.is_aborted => {
@@ -424,8 +422,7 @@ impl Round {
         let directory = segments.directory();
         match &self.stage {
             Stage::MarkingSwap(group, Phase::Rename) => {
-                let (segment, suffixes) =
-                    (group.output.segment.segment(), (names::CLEANED, names::SWAP));
+                let (segment, suffixes) = (group.output.segment(), (names::CLEANED, names::SWAP));
                 CleanedSegment::rename(directory, segment, suffixes, STEP, out);
             }
             Stage::DeletingOld(_, old, Phase::Rename) => {
@@ -456,10 +453,8 @@ impl Round {
         }
         let first = segments[candidates.start].base;
         let last = &segments[selection::group_end(segments, cx.config, candidates)];
-        let last_records = cx.producers.states().map(|it| (it.producer_id, LastRecord::of(&it)));
-        let segment = CleanedSegment::new(segments.directory(), first, last.modified_ms);
-        segment.create_files(STEP, out);
-        let output = Output { segment, last_records: last_records.collect() };
+        let output = CleanedSegment::new(segments.directory(), first, last.modified_ms);
+        output.create_files(STEP, out);
         let group = Group {
             last: last.base,
             cursor: Cursor::at(segments, first),
@@ -489,7 +484,7 @@ impl Round {
             patch.written_back = patch.output.bytes();
         } else if patch.is_complete() {
             patch.output.seal(cx.segments.directory(), STEP, out);
-            let output = Output { segment: patch.output, last_records: Default::default() };
+            let output = patch.output;
             let (cursor, unrepaired) = (Cursor::at(cx.segments, base), Some(patch.remaining));
             let group = Group { last: base, cursor, output, written_back: 0, unrepaired };
             return Stage::Sealing(Box::new(group));
@@ -512,7 +507,7 @@ impl Round {
         mut group: Box<Group>,
         out: &mut LogEffects,
     ) -> Stage {
-        let output = &mut group.output.segment;
+        let output = &mut group.output;
         if let Some(bytes) = output.write(STEP, out) {
             self.bytes_written += u64::from(bytes);
             self.throttle(now, bytes as usize);
@@ -550,7 +545,7 @@ fn read(segments: &Segments, cursor: Cursor, out: &mut LogEffects) -> Cursor {
 
 /// Puts the cleaned segment in place of its group, in memory.
 fn replace_segments(cx: &mut CleanerContext<'_>, group: Group) -> Stage {
-    let (segments, output) = (&mut *cx.segments, group.output.segment);
+    let (segments, output) = (&mut *cx.segments, group.output);
     let base = output.segment().base;
     let (first, last) = (segments.index_from(base), segments.index_from(group.last));
     let (next, sealed_end) = (segments[last + 1].base, cx.sealer.sealed_end(segments));

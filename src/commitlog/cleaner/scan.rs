@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use base::{ExpiryGuard, Map, Now, Offset, ProducerId};
+use base::{ExpiryGuard, Now, Offset};
 use bytes::Bytes;
 use io_api::Tunable;
 use records::{Batch, BatchHeader, HEADER_BYTES, StoredBatch};
@@ -55,13 +55,6 @@ pub(super) struct Cursor {
     pub(super) read_bytes: u32,
     /// The offset after the previous batch.
     next_offset: Offset,
-}
-
-/// The destination of the retained batches.
-#[derive(Debug)]
-pub(super) struct Output {
-    pub(super) segment: CleanedSegment,
-    pub(super) last_records: Map<ProducerId, LastRecord>,
 }
 
 impl Cursor {
@@ -181,7 +174,7 @@ impl Scan {
         &mut self,
         cx: &CleanerContext<'_>,
         cursor: &mut Cursor,
-        mut output: Option<&mut Output>,
+        mut output: Option<&mut CleanedSegment>,
     ) -> Result<(), String> {
         if std::mem::take(&mut self.is_read_empty) {
             return Err(format!("cannot read beyond byte {}", cursor.position));
@@ -281,9 +274,10 @@ impl Scan {
         cx: &CleanerContext<'_>,
         stored: &StoredBatch,
         mut filtering: Box<Filtering>,
-        output: &mut Output,
+        output: &mut CleanedSegment,
         budget: &mut CleaningBudget,
     ) -> Result<Option<Work>, String> {
+        let producer = cx.producers.state(stored.batch.header().producer_id);
         let filter = Filter {
             map: &self.map,
             now_ms: self.expiry.earliest_ms(self.started),
@@ -291,7 +285,7 @@ impl Scan {
                 .expiry
                 .latest_ms(self.started)
                 .map(|it| it.saturating_add(cx.config.delete_retention_ms)),
-            last_records: &output.last_records,
+            last_record: producer.as_ref().map(LastRecord::of),
             high_watermark: self.high_watermark,
         };
         let retained =
@@ -309,10 +303,10 @@ impl Scan {
                 }
             };
         if let Fate::Marker(Some(entry)) = filtering.fate() {
-            output.segment.push_aborted(entry);
+            output.push_aborted(entry);
         }
         // A batch can grow if its client compressed better than this broker does.
-        if !output.segment.push(&retained, cx.config.index_interval_bytes) {
+        if !output.push(&retained, cx.config.index_interval_bytes) {
             return Err("the compacted data exceeds the segment size limit".to_owned());
         }
         Ok(None)
