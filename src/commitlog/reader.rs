@@ -29,7 +29,7 @@ pub enum Read {
     /// The bytes to send.
     Plan(ReadPlan),
     /// A file position is being looked up. Retry after [`crate::LogEvent::Located`] with this
-    /// ticket. Hold [`crate::Log::pin_lookup`] until the read succeeds, or retry after every lookup.
+    /// ticket. Hold [`crate::Log::pin_lookup`] until the read succeeds, or retry after each one.
     Locating(Ticket),
     /// The queue of lookups is full, or the log is being renamed. Retry after any lookup, or then.
     Busy,

@@ -6,14 +6,13 @@ mod tests;
 use std::sync::Arc;
 
 use base::{NodeId, SortedMap, SortedSet};
-use metadata::{Broker, DAMAGE_RESOURCE_PREFIX, Image, Partition, StoredDamage, VersionedRecord};
+use metadata::{Broker, DAMAGE_RESOURCE_PREFIX, Image, StoredDamage, VersionedRecord};
 use protocol::BrokerHeartbeatRequest;
 use protocol::damage::DamageReport;
 use protocol::replica_logs::PartitionId;
 
 use crate::elections::{ELECTIONS_PER_BATCH_MAX, LOGGED_ELECTIONS_MAX};
 use crate::partition_change::{Completion, Election, PartitionChange};
-use crate::safe_stop::has_online_replica;
 use crate::{Params, Proposal, stored_lists};
 
 /// Completes the reassignments that have waited for a repair. Other reassignments complete with a
@@ -52,7 +51,8 @@ impl HeldReassignments {
                                 partition = %format_args!("{}-{index}", topic.name),
                                 broker = %source,
                                 "a reassignment keeps this broker's replica until a remaining one \
-                                 is known to be intact; unregister the broker if it is gone for good"
+                                 is known to be intact; unregister the broker if it is gone for \
+                                 good"
                             );
                         }
                     }
@@ -65,31 +65,6 @@ impl HeldReassignments {
         (self.seen, self.waiting) = (Some(Arc::clone(reports)), waiting);
         Proposal::new(records, false)
     }
-}
-
-/// One of the `removed` replicas that may have the only copy of some records, because every replica
-/// in `remaining_isr` is damaged, or on a broker that has not checked its logs yet.
-///
-/// It counts even if it is damaged itself, because that is probably in another place, and while its
-/// broker is down, because that may be a restart.
-pub(crate) fn repair_source(
-    image: &Image,
-    (id, partition): (PartitionId, &Partition),
-    remaining_isr: &[NodeId],
-    removed: &[NodeId],
-) -> Option<NodeId> {
-    // A restarted replica can join the ISR before the report on its log has arrived.
-    let is_in_doubt = |replica: &NodeId| {
-        image
-            .damage_report(*replica)
-            .is_some_and(|it| it.is_starting || it.damage_end(id).is_some())
-    };
-    if remaining_isr.is_empty() || !remaining_isr.iter().all(is_in_doubt) {
-        return None;
-    }
-    let exists =
-        |replica| image.broker(replica).is_some_and(|it| has_online_replica(it, partition));
-    removed.iter().copied().find(|it| exists(*it))
 }
 
 /// The records that store a heartbeat's report, or delete that of an earlier process.

@@ -36,6 +36,7 @@ mod policies;
 mod producer_ids;
 mod quotas;
 mod reassignments;
+mod repair_source;
 pub mod safe_stop;
 mod scram;
 mod sessions;

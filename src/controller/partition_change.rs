@@ -8,9 +8,9 @@ use metadata::{
 use protocol::PartitionChangeRecord;
 
 use crate::assignment::new_directory;
-use crate::damage::repair_source;
 use crate::outcome::versioned;
 use crate::params::Params;
+use crate::repair_source::repair_source;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Election {

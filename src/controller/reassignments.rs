@@ -18,11 +18,11 @@ use protocol::{
 };
 
 use crate::assignment::check_manual;
-use crate::damage::repair_source;
 use crate::outcome::code_and_message;
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, ElectionRules, PartitionChange};
 use crate::policies::PolicyGuard;
+use crate::repair_source::repair_source;
 use crate::safe_stop::PermittedStops;
 use crate::{ApiError, Proposal};
 
@@ -220,7 +220,8 @@ fn cancel<'a>(
     {
         return reject(format!(
             "Cannot cancel the reassignment of {}-{index}: the original in-sync replicas are \
-             damaged. Wait for their repair from broker {source}, or set a target that includes it.",
+             damaged. Wait for their repair from broker {source}, or set a target that includes \
+             it.",
             topic.name
         ));
     }

@@ -2,10 +2,10 @@
 //!
 //! | Stage | Waits for | Next |
 //! |---|---|---|
-//! | `Probing` | the first batches of the damage, so that no segment is rewritten in vain | `Starting` |
+//! | `Probing` | the first batches of the damage, so that no rewrite is in vain | `Starting` |
 //! | `Starting` | a roll, or the end of a compaction | `Writing` |
 //! | `Writing` | the log, which copies its own batches or installs the new segment | `Fetching` |
-//! | `Fetching` | the batches that the log lacks | `Scanning`, `Filtering`, `Writing` or `Stalled` |
+//! | `Fetching` | the missing batches | `Scanning`, `Filtering`, `Writing` or `Stalled` |
 //! | `Scanning` | the tombstones of a replica that has not supplied batches yet | `Writing` |
 //! | `Filtering` | the removal of the records that those supersede | `Writing` |
 //! | `Stalled` | a backoff, because no replica has supplied the batches | `Fetching` |
@@ -25,7 +25,7 @@ use crate::logs::{LogManager, ManagedLog};
 
 /// After this many failed attempts in a row, the log stops waiting for its repair.
 const FAILURES_MAX: u32 = 4;
-/// After this many, which take about ten seconds, readers stop waiting at gaps that may be harmless.
+/// After this many, in about ten seconds, readers stop waiting at gaps that may be harmless.
 const GAP_FAILURES_MAX: u32 = 5;
 /// How long incomplete replicas stay out of their ISRs. Each has to catch up afterwards.
 const HOLD_MAX: Duration = Duration::from_secs(300);
@@ -278,8 +278,8 @@ impl Step<'_, '_> {
         Some(Stage::Writing)
     }
 
-    /// Reserves disk space, unless the attempt has done so. `None` if there is too little. Marking a
-    /// gap takes none, and its readers must not wait for a margin.
+    /// Reserves disk space, unless the attempt has done so. `None` if there is too little. Marking
+    /// a gap takes none, and its readers must not wait for a margin.
     fn reserve(&self, attempt: &mut Attempt, bytes: u64) -> Option<()> {
         let (logs, directory) = (self.storage.logs(), self.log().directory());
         if bytes > 0 && attempt.space.is_none() {
@@ -338,7 +338,8 @@ impl Step<'_, '_> {
                     let (partition, source) = (log.partition(), scan.source);
                     tracing::warn!(
                         %partition, %source,
-                        "the replica has too many old tombstones; the repair may restore deleted keys"
+                        "the replica has too many old tombstones; the repair may restore \
+                         deleted keys"
                     );
                 }
                 attempt.scanned.push(scan.source);

@@ -1,27 +1,14 @@
 //! Work that cannot start until a log is ready, and is then retried.
 
-use base::{Map, Set, ShardId, Token};
-use commitlog::Ticket;
+use base::{Map, Set, Token};
 use protocol::ErrorCode;
 use shard_messages::{FetchParams, Fetched, Operation, PartitionKey, Reply};
 
 use super::PARKED_MAX;
+use super::blocker::Blocker;
 use super::lookups::Lookups;
 use crate::context::Context;
 use crate::mail::Requester;
-
-/// What a log has to finish first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Blocker {
-    /// It is opening, truncating or paused.
-    Loading,
-    /// This offset lookup.
-    Lookup(Ticket),
-    /// Any of its lookups.
-    Busy,
-    /// It has moved to another shard, and this home shard does not know that yet.
-    Moved(ShardId),
-}
 
 #[derive(Debug)]
 pub(super) enum Retry {

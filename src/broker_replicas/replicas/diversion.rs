@@ -8,7 +8,7 @@ use shard_messages::{PartitionKey, ReplyReceiver, Request};
 
 use super::acks::{Slot, Waiter};
 use super::append::ClientBatch;
-use super::deferred::Blocker;
+use super::blocker::Blocker;
 use crate::context::Context;
 use crate::mail::Requester;
 

@@ -7,10 +7,10 @@
 use base::{Map, Token};
 use commitlog::{LookupPin, Ticket};
 
-use super::deferred::Blocker;
+use super::blocker::Blocker;
 use crate::logs::LogSet;
 
-/// The results that a request has waited for, by log. Most requests have none, and allocate nothing.
+/// The results that a request has waited for, by log. Without any, it allocates nothing.
 #[derive(Debug, Default)]
 pub(super) struct Lookups(Map<(Token, Ticket), LookupPin>);
 

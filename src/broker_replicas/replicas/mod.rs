@@ -6,6 +6,7 @@
 mod acks;
 mod append;
 mod append_backlog;
+mod blocker;
 mod census;
 mod coordinator_feed;
 mod deferred;

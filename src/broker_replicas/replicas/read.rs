@@ -10,7 +10,7 @@ use shard_messages::{
 };
 use tiering::read::{FailureKind, Read as RemoteRead};
 
-use super::deferred::Blocker;
+use super::blocker::Blocker;
 use super::lookups::Lookups;
 use super::partition::Partition;
 use super::partitions::Partitions;

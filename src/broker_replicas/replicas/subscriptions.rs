@@ -10,7 +10,7 @@ use shard_messages::{
     SessionPartition, SessionReport, SessionSlot,
 };
 
-use super::deferred::Blocker;
+use super::blocker::Blocker;
 use super::lookups::Lookups;
 use super::partitions::Partitions;
 use super::read::Reader;

@@ -188,13 +188,7 @@ impl Router {
                 self.route_log_dir_events(cx, event);
                 self.report_directories(cx);
             }
-            Request::Connections(ConnectionNotice::Changed(change)) => {
-                self.acceptor.on_change(cx, change);
-            }
-            Request::Connections(ConnectionNotice::ListenerKnown(listener)) => {
-                self.acceptor.on_listener_known(cx, listener);
-            }
-            Request::Connections(notice) => self.handlers.on_notice(cx, notice),
+            Request::Connections(notice) => self.on_connection_notice(cx, notice),
             Request::SharePartitions(request) => {
                 self.shares.handle(cx, &mut self.replicas.share_logs(), requester, *request);
             }
@@ -212,6 +206,16 @@ impl Router {
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),
+        }
+    }
+
+    fn on_connection_notice(&mut self, cx: &mut Context<'_>, notice: ConnectionNotice) {
+        match notice {
+            ConnectionNotice::Changed(change) => self.acceptor.on_change(cx, change),
+            ConnectionNotice::ListenerKnown(listener) => {
+                self.acceptor.on_listener_known(cx, listener);
+            }
+            notice => self.handlers.on_notice(cx, notice),
         }
     }
 

@@ -46,7 +46,11 @@ impl Log {
     /// confirmed. Returns whether any has held up readers until now.
     pub fn tolerate_gaps(&mut self) -> bool {
         let gaps = self.integrity.damaged.values_mut().filter(|it| it.kind == DamageKind::Gap);
-        gaps.fold(false, |is_new, gap| !std::mem::replace(&mut gap.has_failed, true) || is_new)
+        let mut has_held_readers = false;
+        for gap in gaps {
+            has_held_readers |= !std::mem::replace(&mut gap.has_failed, true);
+        }
+        has_held_readers
     }
 
     fn doubtful_gaps(&self) -> impl Iterator<Item = Range<Offset>> {

@@ -370,9 +370,9 @@ fn the_voters_change_only_if_a_majority_outlasts_the_permitted_stops() {
 
 #[test]
 fn the_last_intact_replica_may_not_stop() {
-    let obstacle = "Unsafe; 1 partition (t-0) would lose the last intact replica; node 2 has damaged \
-                    replicas that are not repaired yet; node 3 has damaged replicas that are not \
-                    repaired yet";
+    let obstacle = "Unsafe; 1 partition (t-0) would lose the last intact replica; node 2 has \
+                    damaged replicas that are not repaired yet; node 3 has damaged replicas that \
+                    are not repaired yet";
     for (damaged, finding, expected) in [
         (&[2][..], format!("{TOPIC}:0:5"), "Safe"),
         (&[2, 3], format!("{TOPIC}:0:5"), obstacle),

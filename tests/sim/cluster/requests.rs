@@ -15,7 +15,7 @@ use protocol::{
     ElectLeadersRequest, FetchRequest, ListOffsetsRequest, OffsetCommitRequest, ProduceRequest,
     Records,
 };
-use records::{BatchBuilder, Compression, NewRecord};
+use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use crate::cluster::expected_state::ExpectedState;
 use crate::cluster::plan::TopicPlan;
@@ -168,4 +168,29 @@ pub(crate) fn elect_preferred(topic: &str, partition: usize) -> ElectLeadersRequ
     let topic = topic.into();
     let topic = TopicPartitions { topic, partitions: vec![partition as i32], ..Default::default() };
     ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() }
+}
+
+/// The complete batches of a fetched partition.
+///
+/// # Panics
+/// If a batch is malformed.
+pub fn batches(partition: &protocol::fetch_response::PartitionData) -> Vec<Batch> {
+    let mut rest = match &partition.records {
+        Some(Records::Bytes(bytes)) => bytes.clone(),
+        _ => Bytes::new(),
+    };
+    let mut batches = Vec::new();
+    while let Some(batch) = Batch::read(&rest).expect("the batch is well-formed") {
+        rest = rest.slice(batch.size()..);
+        batches.push(batch);
+    }
+    batches
+}
+
+/// A request with one batch for partition 0.
+pub fn produce_request(topic: &str, acks: i16, batch: &Batch) -> ProduceRequest {
+    let records = Some(Records::Bytes(batch.bytes().clone()));
+    let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
+    let data = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
+    ProduceRequest { acks, timeout_ms: 60_000, topic_data: vec![data], ..Default::default() }
 }

@@ -1,16 +1,15 @@
 //! Writes to and reads from partition 0 of a topic, on its leader.
 
 use base::Offset;
-use bytes::Bytes;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::fetch_response::PartitionData;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::produce_response::PartitionProduceResponse;
-use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, ProduceRequest, Records};
+use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, ProduceRequest};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use super::{Cluster, Pending};
+use crate::cluster::requests::produce_request;
 
 /// The last version of Produce and of Fetch that names topics instead of using their ids.
 const VERSION: i16 = 12;
@@ -103,29 +102,4 @@ impl Cluster {
         builder.append(&NewRecord { timestamp, key: Some(key.as_bytes()), value, headers: &[] });
         builder.build()
     }
-}
-
-/// The complete batches of a fetched partition.
-///
-/// # Panics
-/// If a batch is malformed.
-pub fn batches(partition: &PartitionData) -> Vec<Batch> {
-    let mut rest = match &partition.records {
-        Some(Records::Bytes(bytes)) => bytes.clone(),
-        _ => Bytes::new(),
-    };
-    let mut batches = Vec::new();
-    while let Some(batch) = Batch::read(&rest).expect("the batch is well-formed") {
-        rest = rest.slice(batch.size()..);
-        batches.push(batch);
-    }
-    batches
-}
-
-/// A request with one batch for partition 0.
-pub fn produce_request(topic: &str, acks: i16, batch: &Batch) -> ProduceRequest {
-    let records = Some(Records::Bytes(batch.bytes().clone()));
-    let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
-    let data = TopicProduceData { name: topic.into(), partition_data, ..Default::default() };
-    ProduceRequest { acks, timeout_ms: 60_000, topic_data: vec![data], ..Default::default() }
 }

@@ -17,7 +17,8 @@ use sim_driver::{Crash, FaultPlan, World};
 
 pub use self::admin::Entity;
 pub use self::connections::{Connection, Connections, Pending};
-pub use self::data::{Record, batches, produce_request};
+pub use self::data::Record;
+pub use crate::cluster::requests::{batches, produce_request};
 use crate::history::Counts;
 use crate::node::{FIRST_DIRECTORY, Node, NodeSpec, RealNode};
 use crate::runner::{Options, Report, Runner};

@@ -98,7 +98,7 @@ fn a_waiting_fetch_learns_that_its_topic_was_deleted() {
 
 #[test]
 fn idle_consumers_keep_their_polls_while_the_machine_has_memory_for_them() {
-    // A poll takes 30 KB. The request budget has room for 130 of them, and the machine for 140 more.
+    // A poll takes 30 KB. The request budget has room for 130, and the machine for 140 more.
     for (consumers, ends_early) in [(200, false), (600, true)] {
         let mut cluster = with_memory(8 << 20);
         cluster.create_partitions("t", &[&[0][..]; 100], &[]);

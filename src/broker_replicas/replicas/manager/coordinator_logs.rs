@@ -11,8 +11,9 @@ use super::ReplicaManager;
 use super::verification::Verifications;
 use crate::context::Context;
 use crate::replicas::acks::Waiter;
+use crate::replicas::blocker::Blocker;
 use crate::replicas::coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
-use crate::replicas::deferred::{Blocker, Retry};
+use crate::replicas::deferred::Retry;
 use crate::replicas::guards::Writer;
 use crate::topics::OFFSETS_TOPIC;
 

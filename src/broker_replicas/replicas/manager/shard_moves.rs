@@ -12,7 +12,7 @@ use crate::mail::Requester;
 use crate::rejections::Rejections;
 use crate::replicas::acks::{AckSink, Slot, Waiter};
 use crate::replicas::append::ClientBatch;
-use crate::replicas::deferred::Blocker;
+use crate::replicas::blocker::Blocker;
 use crate::replicas::diversion::{Diverted, Origin};
 use crate::replicas::guards::MovedGuards;
 use crate::replicas::partition::Partition;

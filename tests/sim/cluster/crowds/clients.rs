@@ -17,9 +17,9 @@ use crate::cluster::actors::{
 };
 use crate::cluster::limits::pick;
 use crate::cluster::requests::{FETCH_VERSION, PRODUCE_VERSION};
+use crate::cluster::requests::{batches, produce_request};
 use crate::cluster::storage::{delete_records, wall_ms};
 use crate::operations::{decode_response, frame};
-use crate::scripted::{batches, produce_request};
 use crate::violation::{Violation, ensure};
 
 const LIST_OFFSETS_VERSION: i16 = 7;
