@@ -16,8 +16,8 @@
 //! A full disk discards a group that is being copied. A swap that has started is completed as soon
 //! as there is space for the names. Slices of an old segment stay readable under its new name.
 //!
-//! The oldest segments can be deleted during a round, which then continues at the first segment that
-//! is left. It keeps its map, and discards at most the group that it was copying.
+//! The oldest segments can be deleted during a round, which then continues at the first segment
+//! that is left. It keeps its map, and discards at most the group that it was copying.
 
 use std::ops::Range;
 

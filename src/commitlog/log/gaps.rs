@@ -42,8 +42,8 @@ impl Log {
         }
     }
 
-    /// Lets readers cross the doubtful gaps between segments, as in Kafka, although those may yet be
-    /// confirmed. Returns whether any has held up readers until now.
+    /// Lets readers cross the doubtful gaps between segments, as in Kafka, although those may yet
+    /// be confirmed. Returns whether any has held up readers until now.
     pub fn tolerate_gaps(&mut self) -> bool {
         let gaps = self.integrity.damaged.values_mut().filter(|it| it.kind == DamageKind::Gap);
         let mut has_held_readers = false;

@@ -309,7 +309,8 @@ mod tests {
             let library = PikeVM::new_from_nfa(automaton(&regex).unwrap()).unwrap();
             let mut matcher = compile(&regex).unwrap();
             for name in names {
-                let found = std::iter::repeat_with(|| matcher.matches(&name, &mut 1)).flatten().next();
+                let steps = std::iter::repeat_with(|| matcher.matches(&name, &mut 1));
+                let found = steps.flatten().next();
                 assert_eq!(found, Some(library.is_match(&mut library.create_cache(), &*name)));
             }
         }

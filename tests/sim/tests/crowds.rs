@@ -39,7 +39,7 @@ fn begin(cluster: &mut Cluster, request: &FetchRequest) -> Pending<FetchRequest>
 }
 
 fn finish(cluster: &mut Cluster, pending: Pending<FetchRequest>) -> PartitionData {
-    cluster.receive(pending).unwrap().responses.remove(0).partitions.remove(0)
+    cluster.receive(pending).expect("it responds").responses.remove(0).partitions.remove(0)
 }
 
 fn with_memory(bytes: usize) -> Cluster {

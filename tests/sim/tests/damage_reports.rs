@@ -61,7 +61,7 @@ fn remove(cluster: &mut Cluster, segments: Range<usize>) {
 
 fn is_damaged(cluster: &Cluster) -> bool {
     let image = cluster.image();
-    image.is_damaged(NodeId(1), (image.topic_id("t").unwrap(), PartitionIndex(0)))
+    image.is_damaged(NodeId(1), (image.topic_id("t").expect("it exists"), PartitionIndex(0)))
 }
 
 fn records(cluster: &mut Cluster) -> usize {

@@ -153,7 +153,10 @@ fn readers_cross_a_gap_that_an_absent_replica_leaves_in_doubt() {
 
 fn records_in_first(cluster: &mut Cluster) -> i64 {
     let files = segments(cluster, DAMAGED);
-    files.iter().find_map(|it| records_in(cluster, DAMAGED, it).first().map(|it| it.0)).unwrap()
+    files
+        .iter()
+        .find_map(|it| records_in(cluster, DAMAGED, it).first().map(|it| it.0))
+        .expect("the log has records")
 }
 
 #[test]
