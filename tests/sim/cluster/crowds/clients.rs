@@ -251,7 +251,9 @@ impl Actor<Ledger> for Trimmer {
         }
         self.pause = Some(cx.up_to_ms(5));
         cx.ledger.trimmed_to += 1 + cx.random.below(100) as i64;
-        let request = delete_records(TOPIC, cx.ledger.trimmed_to);
+        let mut request = delete_records(TOPIC, cx.ledger.trimmed_to);
+        // Idle followers confirm it only after their long poll, as in Kafka.
+        request.timeout_ms = 30_000;
         Next::Send(Pipeline::new(leader_of(0), DELETE_RECORDS_VERSION, &request))
     }
 
