@@ -1,7 +1,7 @@
 //! Finds out whether the doubtful gaps of a shard's logs are damage.
 //!
 //! A gap between two segments can stem from compaction, and one below the first segment from
-//! incomplete remote metadata. Only another replica's records there prove a loss. This does not
+//! incomplete remote metadata. Only another replica's own records there prove a loss. This does not
 //! wait for the shard's repairs, so that the rest of the cluster learns of the damage early.
 
 use base::{Instant, SortedMap};
@@ -55,6 +55,8 @@ impl GapProber {
             let gap = fetch.wanted.clone();
             match fetch.advance(cx, client, log, state) {
                 None => return self.fetch = Some((key, fetch)),
+                // The records have been uploaded, so this replica was right to delete them.
+                Some(_) if fetch.has_remote_copy && gap.end <= log.local_log_start_offset() => {}
                 Some(Outcome::Found { batches, .. }) if !batches.is_empty() => {
                     storage.logs_mut()[token].confirm_gap(gap.start);
                     storage.logs_mut().on_integrity_changed(token);

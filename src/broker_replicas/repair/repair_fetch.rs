@@ -37,6 +37,8 @@ pub(super) struct RepairFetch {
     answers: SortedMap<NodeId, Answer>,
     /// A loss can look like compaction to its replica, so copies with gaps are compared.
     fullest: Option<(NodeId, CopiedBatches)>,
+    /// Whether a replica has read its copy from remote storage.
+    pub(super) has_remote_copy: bool,
     was_deleted: bool,
 }
 
@@ -106,6 +108,7 @@ impl RepairFetch {
             response: None,
             answers: SortedMap::new(),
             fullest: None,
+            has_remote_copy: false,
             was_deleted: false,
         }
     }
@@ -134,8 +137,12 @@ impl RepairFetch {
             let is_in_sync = state.isr.contains(&replica);
             let reply = match self.response.take() {
                 Some(data) => {
-                    self.was_deleted |= data.error_code != ErrorCode::REPLICA_NOT_AVAILABLE
+                    let starts_later = data.error_code != ErrorCode::REPLICA_NOT_AVAILABLE
                         && data.log_start_offset > self.wanted.start.0;
+                    self.was_deleted |= starts_later;
+                    self.has_remote_copy |= starts_later
+                        && self.question == Question::Records
+                        && data.error_code == ErrorCode::NONE;
                     self.judge(log, data, is_in_sync && state.isr.contains(&cx.setup.node))
                 }
                 None if self.request.is_some() => return None,

@@ -187,6 +187,10 @@ impl Reader {
                 (fetched.bytes, fetched.first_batch_bytes) = (records.bytes, records.first_bytes);
                 fetched.exceeds_limit = records.bytes > request.bytes_max;
                 fetched.set_aborted(records.aborted.iter().map(|it| (it.producer, it.first)));
+                if mode.source == FetchSource::Repair {
+                    // The other replica must be able to tell that these records are not local.
+                    fetched.log_start_offset = log.local_log_start_offset();
+                }
             }
             RemoteRead::Limited | RemoteRead::Pending | RemoteRead::Throttled => {}
             RemoteRead::Failed { kind, is_new } => {

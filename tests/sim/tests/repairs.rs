@@ -2,10 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use base::Duration;
 use bytes::Bytes;
-use protocol::ErrorCode;
+use protocol::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use protocol::{CreateTopicsRequest, DeleteTopicsRequest, ErrorCode};
 use records::Batches;
+use sim::node::CONTROLLER_PORT;
 use sim::scripted::{Cluster, Configs, Entity};
+use sim_driver::Direction::Responses;
+use sim_driver::Route;
 use telemetry::{NodeReport, ReplicaCounts};
 
 /// The replica that gets the damage. Only odd nodes publish reports.
@@ -196,16 +201,58 @@ fn a_replica_whose_cleaner_lags_brings_no_deleted_key_back() {
     assert_eq!(stored(&mut cluster, DAMAGED), before);
 }
 
-#[test]
-fn a_tiered_log_restores_the_segments_that_were_not_copied() {
+fn tiered_cluster() -> Cluster {
     let tiering = [
         ("remote.log.storage.system.enable", "true"),
         ("remote.log.manager.task.interval.ms", "100"),
+        ("log.retention.check.interval.ms", "200"),
         ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
         ("rlmm.config.remote.log.metadata.topic.replication.factor", "2"),
         ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
     ];
-    let mut cluster = Cluster::with_brokers(2, &[BROKER, &tiering].concat());
+    Cluster::with_brokers(2, &[BROKER, &tiering].concat())
+}
+
+#[test]
+fn lost_remote_metadata_is_no_damage_of_the_local_log() {
+    let mut cluster = tiered_cluster();
+    let topic = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.bytes", "1"),
+        ("internal.segment.bytes", "1000"),
+    ];
+    cluster.create_topic("t", &[0, DAMAGED], &topic);
+    (0..8).for_each(|_| _ = cluster.write("t", ("key", VALUE)));
+    let is_trimmed = |it: &mut Cluster, node| segments(it, node).len() == 1;
+    cluster.wait_until("it is tiered", |it| is_trimmed(it, 0) && is_trimmed(it, DAMAGED));
+    // The leader learns of the loss later, and serves the remote records until then.
+    let route = Route { client: 0, server: 2, port: CONTROLLER_PORT, direction: Responses };
+    cluster.world().delay_route(route, Duration::from_secs(4));
+    let name = "__remote_log_metadata";
+    let topic_names = vec![name.into()];
+    let request = DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(cluster.call_version(DAMAGED, 5, &request).responses[0].error_code, ErrorCode::NONE);
+    let broker_ids = vec![DAMAGED as i32 + 1];
+    let assignments = vec![CreatableReplicaAssignment { broker_ids, ..Default::default() }];
+    let (name, num_partitions, replication_factor) = (name.into(), -1, -1);
+    let topic = CreatableTopic {
+        name,
+        num_partitions,
+        replication_factor,
+        assignments,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    cluster.call(DAMAGED, &request);
+    cluster.run_ms(20_000);
+    assert_eq!(counts(&mut cluster).damages, 0);
+    (0..8).for_each(|_| _ = cluster.write("t", ("key", VALUE)));
+    cluster.wait_until("local retention continues", |it| is_trimmed(it, DAMAGED));
+}
+
+#[test]
+fn a_tiered_log_restores_the_segments_that_were_not_copied() {
+    let mut cluster = tiered_cluster();
     let topic = [
         ("remote.storage.enable", "true"),
         ("remote.copy.lag.bytes", "-1"),
