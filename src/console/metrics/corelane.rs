@@ -32,7 +32,9 @@ const DISK: [Definition<DiskWork>; 15] = [
     ("compactions_running", "Logs that are being compacted.", |it| it.compactions_running),
     ("compactions_total", "Completed compactions.", |it| it.compactions),
     ("compactions_due", "Logs that are due for compaction.", |it| it.compactions_due),
-    ("compaction_backlog_bytes", "Their dirty bytes.", |it| it.compaction_backlog_bytes),
+    ("compaction_backlog_bytes", "Dirty bytes of the logs that are due for compaction.", |it| {
+        it.compaction_backlog_bytes
+    }),
     ("pending_removal_bytes", "Bytes of deleted files that are being freed.", |it| {
         it.pending_removal_bytes
     }),
