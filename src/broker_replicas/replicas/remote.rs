@@ -122,19 +122,18 @@ impl RemoteReads {
     }
 
     /// Continues a finished local search for `timestamp`, or for the largest one. In this order, a
-    /// segment that leaves the disk meanwhile is not missed. False if there are too many searches.
+    /// segment that leaves the disk meanwhile is not missed.
     pub(super) fn search(
         &mut self,
         cx: &mut Context<'_>,
         search: (Token, Ticket),
         timestamp: Option<i64>,
         local: Option<FoundTimestamp>,
-    ) -> bool {
+    ) {
         self.request_visit(cx);
         let largest = Query::Largest(local.map_or(0, |found| found.timestamp));
         let id = self.reader.search(search.0, timestamp.map_or(largest, Query::First));
-        self.searches.extend(id.map(|id| (id, (search, local))));
-        id.is_some()
+        self.searches.insert(id, (search, local));
     }
 
     /// Cancels the searches that nobody waits for.

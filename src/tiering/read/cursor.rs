@@ -24,6 +24,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const REPORT_DURATION: Duration = Duration::from_secs(1);
 /// A fetch may read a partition several times. Within this time it is counted once.
 const REREAD_DURATION: Duration = Duration::from_millis(100);
+/// How long a woken reader has to read before another one may take the place of its cursor.
+const WAKE_DURATION: Duration = Duration::from_secs(1);
 /// How long a new reader may be idle while others need the memory. Many never read again.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(40);
 const IDLE_TIMEOUT_GROWTH: u32 = 5;
@@ -114,6 +116,8 @@ pub(super) struct Cursor {
     /// How long its reader may be idle. It grows whenever this timeout drops records.
     idle_timeout: Duration,
     read_at: Instant,
+    /// Until then, its reader is expected to read again.
+    kept_until: Instant,
     /// The time between the last two reads.
     interval: Duration,
     /// When the reader reached the block that it is reading now.
@@ -170,6 +174,7 @@ impl Cursor {
             has_served: false,
             idle_timeout: FIRST_IDLE_TIMEOUT,
             read_at: now,
+            kept_until: now,
             interval: Duration::ZERO,
             entered_at: now,
         }
@@ -237,7 +242,8 @@ impl Cursor {
         })
     }
 
-    pub(super) fn on_paid(&mut self) {
+    pub(super) fn on_paid(&mut self, now: Instant) {
+        self.kept_until = now + WAKE_DURATION;
         if let Payment::Queued(bytes) = self.payment {
             self.payment = Payment::Paid(bytes);
         }
@@ -247,7 +253,7 @@ impl Cursor {
         if self.stream.consume(request.offset) {
             self.entered_at = now;
         }
-        self.interval = now.since(self.read_at);
+        (self.interval, self.kept_until) = (now.since(self.read_at), now + REREAD_DURATION);
         (self.request, self.served, self.read_at) = (request, request.offset, now);
         (self.is_awaited, self.is_dormant) = (false, false);
         self.seek_aborts();
@@ -276,7 +282,7 @@ impl Cursor {
     pub(super) fn advance(&mut self, turn: &mut Turn<'_>, failures: &mut Vec<Failure>) -> bool {
         let (now, offsets) = (turn.now, turn.remote_offsets());
         if self.is_dormant || self.request.offset < offsets.start {
-            return self.release();
+            return self.release(now);
         }
         let (needs_aborts, is_awaited) = (self.request.read_committed, self.is_awaited);
         if self.stream.verified().len() == 0 {
@@ -304,7 +310,7 @@ impl Cursor {
             Some((first, _)) => first.last_offset() < self.readable_end(offsets.end),
             None => self.stream.end() >= offsets.end,
         };
-        (is_ready || !failures.is_empty()) && std::mem::take(&mut self.is_awaited)
+        (is_ready || !failures.is_empty()) && self.wake(now)
     }
 
     /// Releases its blocks if its reader is gone, or is slow while others lack memory. Returns
@@ -336,11 +342,18 @@ impl Cursor {
         // The download of a transaction index has its own deadline.
         let is_scanning = self.is_awaited && self.aborts_failure.is_none();
         if has_left || is_gone || (is_slow && !is_scanning) {
-            return self.release();
+            return self.release(now);
         }
         // Waking the reader shows whether it still exists, because it then reads again.
-        let mut failures = [&self.stream_failure, &self.aborts_failure].into_iter().flatten();
-        (is_idle || failures.any(|it| it.until <= now)) && std::mem::take(&mut self.is_awaited)
+        let failures = [&self.stream_failure, &self.aborts_failure];
+        let is_due = is_idle || failures.into_iter().flatten().any(|it| it.until <= now);
+        is_due && self.wake(now)
+    }
+
+    /// Whether a new cursor may take its place. Readers that lost their cursors before their
+    /// records were read would displace each other for ever.
+    pub(super) fn may_be_dropped(&self, now: Instant) -> bool {
+        !self.is_awaited && !matches!(self.payment, Payment::Queued(_)) && self.kept_until <= now
     }
 
     pub(super) fn is_awaited(&self) -> bool {
@@ -355,11 +368,19 @@ impl Cursor {
         self.read_at + RETENTION
     }
 
-    fn release(&mut self) -> bool {
+    fn release(&mut self, now: Instant) -> bool {
         if !std::mem::replace(&mut self.is_dormant, true) {
             self.request.offset = self.served;
             self.stream.release(self.served, FIRST_WINDOW_BYTES);
             (self.aborts, self.stream_failure, self.aborts_failure) = Default::default();
+        }
+        self.wake(now)
+    }
+
+    /// Ends the wait of its reader, and returns whether there was one.
+    fn wake(&mut self, now: Instant) -> bool {
+        if self.is_awaited {
+            self.kept_until = now + WAKE_DURATION;
         }
         std::mem::take(&mut self.is_awaited)
     }

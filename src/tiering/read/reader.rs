@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Map, Slab, Token};
+use base::{Duration, Instant, Map, Slab, SortedSet, Token};
 use io_api::{RemoteEffect, RemoteEvent, RemoteOutcome, Tunable, Tuning};
 use records::RecordSearch;
 use telemetry::{Latency, RemoteReads};
@@ -19,12 +19,15 @@ use super::search::{Found, Query, Search};
 use super::window::SearchWindow;
 use crate::store_client::StoreClient;
 
-/// The limits on the cursors of a shard and of a log. A read fails if none can be dropped to make
+/// The limits on the cursors of a shard and of a log. A read waits if none can be dropped to make
 /// room.
 const CURSORS_MAX: usize = 16_384;
-pub(super) const LOG_CURSORS_MAX: usize = 1024;
-/// The limit on the searches of a shard, and how many of them run at a time.
-pub(super) const SEARCHES_MAX: usize = 16_384;
+const LOG_CURSORS_MAX: usize = 1024;
+/// How often the reads that have found no room for a cursor try again.
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(100);
+/// The capacity of the slab. The memory of their requests limits the searches long before that.
+const SEARCHES_MAX: usize = u32::MAX as usize - 1;
+/// How many searches of a shard run at a time.
 const RUNNING_SEARCHES_MAX: Tunable = Tunable::new("remote searches", 1, 32);
 /// The bytes that one turn verifies, including the fixed cost of each task that it runs.
 pub(super) const TURN_BYTES: usize = 2 << 20;
@@ -64,6 +67,10 @@ pub struct RemoteReader {
     quota: Quota,
     cursors: Slab<Box<Cursor>>,
     by_log: Map<Token, Vec<Token>>,
+    pub(super) log_cursors_max: usize,
+    /// The logs with reads that wait for a cursor. They get none before `admit_at`.
+    crowded: SortedSet<Token>,
+    admit_at: Option<Instant>,
     /// The cursors that are not dormant. It may be too high until the next sweep.
     active: usize,
     searches: Slab<Search>,
@@ -94,6 +101,9 @@ impl RemoteReader {
             quota: Quota::new(&budgets.rate),
             cursors: Slab::new(CURSORS_MAX),
             by_log: Map::default(),
+            log_cursors_max: LOG_CURSORS_MAX,
+            crowded: SortedSet::default(),
+            admit_at: None,
             active: 0,
             searches: Slab::new(SEARCHES_MAX),
             running: Vec::new(),
@@ -121,7 +131,9 @@ impl RemoteReader {
             return Read::Limited;
         }
         let Some(id) = self.find(log, request).or_else(|| self.add(now, log, request)) else {
-            return Read::Failed { kind: FailureKind::Unavailable, is_new: false };
+            self.crowded.insert(log);
+            self.admit_at.get_or_insert(now + ADMISSION_INTERVAL);
+            return Read::Pending;
         };
         let cursor = self.cursors.get_mut(id).expect("it was just found");
         self.active += usize::from(cursor.is_dormant());
@@ -148,12 +160,12 @@ impl RemoteReader {
         read
     }
 
-    /// Starts a search, and returns its id. `None` if there are too many.
-    pub fn search(&mut self, log: Token, query: Query) -> Option<Token> {
-        let id = self.searches.insert(Search::new(log, query)).ok()?;
+    /// Starts or queues a search, and returns its id.
+    pub fn search(&mut self, log: Token, query: Query) -> Token {
+        let id = self.searches.must_insert(Search::new(log, query), "each has a request");
         self.unstarted.push_back(id);
         self.start_searches();
-        Some(id)
+        id
     }
 
     /// Ends searches without a result.
@@ -211,10 +223,13 @@ impl RemoteReader {
     }
 
     fn add(&mut self, now: Instant, log: Token, request: ReadRequest) -> Option<Token> {
-        if let Some(ids) = self.by_log.get(&log).filter(|ids| ids.len() >= LOG_CURSORS_MAX) {
+        if self.crowded.contains(&log) {
+            return None;
+        }
+        if let Some(ids) = self.by_log.get(&log).filter(|ids| ids.len() >= self.log_cursors_max) {
             let cursors = ids.iter().filter_map(|id| Some((*id, self.cursors.get(*id)?)));
-            let unawaited = cursors.filter(|(_, it)| !it.is_awaited());
-            let (oldest, _) = unawaited.min_by_key(|(_, it)| it.expires_at())?;
+            let unused = cursors.filter(|(_, it)| it.may_be_dropped(now));
+            let (oldest, _) = unused.min_by_key(|(_, it)| it.expires_at())?;
             self.remove(oldest);
         }
         let id = self.cursors.insert(Box::new(Cursor::new(now, log, request))).ok()?;
@@ -267,6 +282,7 @@ impl RemoteReader {
             self.quota.next_timer(now),
             self.window.retry_at(),
             self.poll_at,
+            self.admit_at,
             self.sweep_at,
         ])
     }
@@ -281,12 +297,16 @@ impl RemoteReader {
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep(now);
         }
+        if self.admit_at.take_if(|at| *at <= now).is_some() {
+            let crowded = std::mem::take(&mut self.crowded);
+            self.events.extend(crowded.into_iter().map(ReadEvent::Changed));
+        }
         if self.readers() != self.allowance.readers() {
             self.resize();
         }
         while let Some(id) = self.quota.next_paid(now) {
             let cursor = self.cursors.get_mut(id).expect("a removed cursor leaves the queue");
-            cursor.on_paid();
+            cursor.on_paid(now);
             self.events.push(ReadEvent::Changed(cursor.log));
         }
         if self.window.retry_at().is_some_and(|at| at <= now)

@@ -48,10 +48,7 @@ impl ReplicaManager {
         let log = &self.logs()[search.0];
         let wanted = self.operations.sought(search).or(self.share_feed.sought(search).map(Some));
         match (result, wanted.filter(|_| log.is_remote(log.log_start_offset()))) {
-            (Ok(local), Some(wanted)) if self.reader.remote.search(cx, search, wanted, local) => {}
-            (Ok(_), Some(_)) => {
-                self.complete_search(cx, search, Err(ErrorCode::KAFKA_STORAGE_ERROR))
-            }
+            (Ok(local), Some(wanted)) => self.reader.remote.search(cx, search, wanted, local),
             _ => self.complete_search(cx, search, result),
         }
     }

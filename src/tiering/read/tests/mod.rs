@@ -13,7 +13,7 @@ use records::{BatchBuilder, Compression, NewRecord};
 use self::model::{Log, Store};
 use self::world::World;
 use super::cache::Block;
-use super::reader::{LOG_CURSORS_MAX, SEARCHES_MAX, TURN_BYTES};
+use super::reader::TURN_BYTES;
 use super::verifier::{Place, Step, Verifier};
 use super::{Catalog as _, FailureKind, Query, Read, ReadBudgets, ReadRequest, Span};
 
@@ -263,7 +263,7 @@ fn searches_keep_one_window_and_borrow_it_from_the_node_if_it_is_large() {
     let budgets = ReadBudgets::new(MIB, 1).with_windows(windows.clone());
     let (mut world, held) =
         (World::on_node(Store::even(&log, 2), &budgets), windows.charge(8 * MIB));
-    let ids = [(); 4].map(|()| world.reader.search(Token::NONE, Query::First(9)).unwrap());
+    let ids = [(); 4].map(|()| world.reader.search(Token::NONE, Query::First(9)));
     let is_bounded = |it: &World| it.reader.windows() <= 1 && windows.used() <= windows.limit();
     world.run_until(|it| !is_bounded(it) || it.now.since(Instant::ZERO) > seconds(1));
     assert!(is_bounded(&world) && world.results.is_empty() && windows.has_waiters());
@@ -345,18 +345,28 @@ fn prefetching_leaves_a_quarter_of_the_nodes_downloads_to_waiting_readers() {
 }
 
 #[test]
-fn cursors_and_searches_are_limited() {
-    let mut world = World::new(Store::even(&Log::uniform(2000, 1), 2000), MIB);
-    let (request, log) = (world.consume(0, 1).request, Token::from_bits(0));
-    for count in 0..=LOG_CURSORS_MAX {
-        let request = ReadRequest { offset: Offset(count as i64), ..request };
-        let read = world.reader.read(world.now, log, request);
-        assert_eq!(matches!(read, Read::Pending), count < LOG_CURSORS_MAX);
+fn readers_beyond_the_limit_on_cursors_wait_and_are_served() {
+    let mut world = World::new(Store::even(&Log::uniform(200, 1), 20), 16 * MIB);
+    world.reader.log_cursors_max = 8;
+    for offset in (0..100).rev().map(|it| 2 * it) {
+        let consumer = world.consume(offset, 1);
+        (consumer.log, consumer.until) = (Token::NONE, Offset(offset + 1));
     }
-    world.reader.forget(log);
-    let ids = Vec::from_iter(std::iter::from_fn(|| world.reader.search(log, Query::First(7))));
-    assert_eq!((ids.len(), world.reader.report().waiting), (SEARCHES_MAX, SEARCHES_MAX as u64));
-    world.reader.retain_searches(|id| id >= ids[SEARCHES_MAX - 40]);
+    world.run_until(|it| it.turns == 1);
+    assert_eq!(world.reader.report().waiting, 8);
+    assert!(world.consumers.iter().all(|it| it.failure.is_none()));
+    // Each of 13 rounds can keep its cursors for a second after their downloads.
+    let took = world.run_until(World::is_finished);
+    assert!(took < seconds(17), "{took:?}");
+}
+
+#[test]
+fn searches_queue_and_can_be_cancelled() {
+    let mut world = World::new(Store::even(&Log::uniform(2000, 1), 2000), MIB);
+    let ids =
+        Vec::from_iter((0..20_000).map(|_| world.reader.search(Token::NONE, Query::First(7))));
+    assert_eq!(world.reader.report().waiting, 20_000);
+    world.reader.retain_searches(|id| id >= ids[ids.len() - 40]);
     world.run_until(|it| it.reader.report().waiting == 0);
     let found = world.results.iter().map(|it| it.unwrap().unwrap().offset.0);
     assert_eq!(Vec::from_iter(found), [7; 40]);

@@ -95,7 +95,7 @@ impl World {
     }
 
     pub(super) fn search(&mut self, query: Query) -> Result<Option<Found>, FailureKind> {
-        self.reader.search(Token::NONE, query).unwrap();
+        self.reader.search(Token::NONE, query);
         self.run_until(|it| !it.results.is_empty());
         self.results.remove(0)
     }
