@@ -108,14 +108,14 @@ fn pattern(acl: &Acl) -> (i8, &str, i8) {
 #[derive(Debug, Default)]
 pub struct AclCreations {
     results: Vec<AclCreationResult>,
-    /// The indexes of the first mentions of new ACLs, in descending order.
-    new: Option<Vec<usize>>,
+    /// The indexes of the first mentions of ACLs, in descending order.
+    first_mentions: Option<Vec<usize>>,
     records: Vec<VersionedRecord>,
 }
 
 impl AclCreations {
     /// Validates up to `count` more ACLs, and returns the proposal after the last. The first call
-    /// also finds the new ones. Every call needs the same image and request.
+    /// also finds the repeated ones. Every call needs the same image and request.
     ///
     /// # Errors
     /// If more ACLs are new than one batch can hold.
@@ -126,11 +126,13 @@ impl AclCreations {
         request: &CreateAclsRequest,
         count: usize,
     ) -> Option<Result<Proposal<CreateAclsResponse>, ApiError>> {
-        let new = self.new.get_or_insert_with(|| find_new(image, request));
+        let first_mentions =
+            self.first_mentions.get_or_insert_with(|| find_first_mentions(request));
         let rest = request.creations.iter().enumerate().skip(self.results.len());
         for (index, creation) in rest.take(count) {
             let result = validate(image, creation);
-            if new.pop_if(|it| *it == index).is_some() && result.is_ok() {
+            let is_first = first_mentions.pop_if(|it| *it == index).is_some();
+            if is_first && result.is_ok() && !image.has_acl(binding(creation)) {
                 self.records.push(record(Uuid::random(random), creation));
             }
             let (error_code, error_message) = code_and_message(result);
@@ -150,15 +152,10 @@ impl AclCreations {
     }
 }
 
-fn find_new(image: &Image, request: &CreateAclsRequest) -> Vec<usize> {
-    let mut new: Set<_> = request.creations.iter().map(binding).collect();
-    for acl in image.acls().values() {
-        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-        new.remove(&(codes, [&*acl.resource_name, &*acl.principal, &*acl.host]));
-    }
-    let indexes = 0..request.creations.len();
-    let mut indexes: Vec<_> =
-        indexes.filter(|it| new.remove(&binding(&request.creations[*it]))).collect();
+fn find_first_mentions(request: &CreateAclsRequest) -> Vec<usize> {
+    let (mut seen, indexes) = (Set::default(), 0..request.creations.len());
+    let mut indexes =
+        Vec::from_iter(indexes.filter(|it| seen.insert(binding(&request.creations[*it]))));
     indexes.reverse();
     indexes
 }
@@ -193,12 +190,15 @@ pub fn delete_acls(
         group_by(&all, filters.iter().filter_map(Filter::exact_name), |it| &it.resource_name);
     let by_principal =
         group_by(&all, filters.iter().filter_map(|it| it.principal), |it| &it.principal);
+    let by_host = group_by(&all, filters.iter().filter_map(|it| it.host), |it| &it.host);
     let (mut deleted, mut comparisons) = (Vec::new(), 0);
     let mut response = DeleteAclsResponse::default();
     for filter in &filters {
         let of_name = filter.exact_name().map_or(&all, |name| &by_name[name]);
         let of_principal = filter.principal.map_or(&all, |principal| &by_principal[principal]);
-        let candidates = std::cmp::min_by_key(of_name, of_principal, |acls| acls.len());
+        let of_host = filter.host.map_or(&all, |host| &by_host[host]);
+        let fewer = |left, right| std::cmp::min_by_key(left, right, |acls: &&Vec<_>| acls.len());
+        let candidates = fewer(fewer(of_name, of_principal), of_host);
         let matching: Vec<_> = candidates.iter().filter(|acl| filter.matches(acl)).collect();
         deleted.extend(matching.iter().map(|acl| acl.id));
         comparisons += candidates.len();

@@ -12,7 +12,9 @@ use self::demoted::Demotions;
 use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
 use crate::removed_topics::RemovedTopics;
-use crate::security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};
+use crate::security::{
+    Acl, AclBinding, ByBinding, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser,
+};
 use crate::{
     Broker, Change, Configs, Controller, MetadataVersion, Partition, Resource, SharedMap, Topic,
 };
@@ -60,6 +62,8 @@ pub struct Image {
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
     pub(crate) credentials: SharedMap<ScramUser, Arc<ScramCredential>>,
     pub(crate) acls: SharedMap<Uuid, Arc<Acl>>,
+    /// Derived from `acls`.
+    pub(crate) acl_bindings: SharedMap<ByBinding, ()>,
     pub(crate) tokens: SharedMap<Arc<str>, Arc<DelegationToken>>,
 }
 
@@ -243,6 +247,11 @@ impl Image {
     /// The ACLs by id.
     pub fn acls(&self) -> &SharedMap<Uuid, Arc<Acl>> {
         &self.acls
+    }
+
+    /// Whether some ACL has these fields.
+    pub fn has_acl(&self, binding: AclBinding<'_>) -> bool {
+        self.acl_bindings.get_by(|it| it.0.binding().cmp(&binding)).is_some()
     }
 
     /// The delegation tokens by their ids.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{CompactSort, NodeId, PartitionIndex, ProducerId, TopicId};
+use base::{CompactSort, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 use protocol::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
     ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, PartitionChangeRecord,
@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use crate::image::unified_name;
-use crate::security::{Acl, DelegationToken, QuotaEntity, ScramCredential, ScramUser};
+use crate::security::{Acl, ByBinding, DelegationToken, QuotaEntity, ScramCredential, ScramUser};
 use crate::synced_topics;
 use crate::{Broker, Controller, Image, METADATA_VERSION, MetadataVersion, Partition, Record};
 use crate::{Resource, ResourceType, Topic};
@@ -144,7 +144,7 @@ impl Image {
             }
             Record::AccessControlEntry(record) => self.replay_acl(record),
             Record::RemoveAccessControlEntry(record) => {
-                self.acls.remove(&record.id);
+                self.remove_acl(record.id);
                 Ok(())
             }
             Record::DelegationToken(record) => self.replay_delegation_token(record),
@@ -416,8 +416,17 @@ impl Image {
             operation: record.operation,
             permission_type: record.permission_type,
         };
-        self.acls.insert(acl.id, Arc::new(acl));
+        let acl = Arc::new(acl);
+        self.remove_acl(acl.id);
+        self.acl_bindings.insert(ByBinding(Arc::clone(&acl)), ());
+        self.acls.insert(acl.id, acl);
         Ok(())
+    }
+
+    fn remove_acl(&mut self, id: Uuid) {
+        if let Some(acl) = self.acls.remove(&id) {
+            self.acl_bindings.remove(&ByBinding(acl));
+        }
     }
 
     fn replay_delegation_token(

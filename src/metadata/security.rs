@@ -27,6 +27,33 @@ pub struct Acl {
     pub permission_type: i8,
 }
 
+/// The fields of an ACL besides its id: the resource type, pattern type, operation and permission
+/// type, and the resource name, principal and host.
+pub type AclBinding<'a> = ([i8; 4], [&'a str; 3]);
+
+impl Acl {
+    pub(crate) fn binding(&self) -> AclBinding<'_> {
+        let codes = [self.resource_type, self.pattern_type, self.operation, self.permission_type];
+        (codes, [&self.resource_name, &self.principal, &self.host])
+    }
+}
+
+/// Orders ACLs by their bindings, and equal ones by their ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ByBinding(pub(crate) Arc<Acl>);
+
+impl Ord for ByBinding {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.0.binding(), self.0.id).cmp(&(other.0.binding(), other.0.id))
+    }
+}
+
+impl PartialOrd for ByBinding {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 /// The key of a SCRAM credential.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScramUser {

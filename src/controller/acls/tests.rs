@@ -61,6 +61,18 @@ fn an_acl_is_stored_once_and_deleted_once() {
 }
 
 #[test]
+fn a_binding_exists_until_its_last_acl_is_removed() {
+    let (mut image, acl) = (Image::default(), creation("a", LITERAL));
+    let ids = [1, 2].map(|id| Uuid([id; 16]));
+    ids.iter().for_each(|id| image.replay(&record(*id, &acl).record).unwrap());
+    for id in ids {
+        assert!(image.has_acl(binding(&acl)));
+        image.replay(&RemoveAccessControlEntryRecord { id, ..Default::default() }.into()).unwrap();
+    }
+    assert!(!image.has_acl(binding(&acl)));
+}
+
+#[test]
 fn an_old_metadata_version_has_no_subnets() {
     let subnet = AclCreation { host: "10.0.0.0/8".into(), ..creation("a", LITERAL) };
     let codes = create(&mut Image::default(), vec![subnet]);
@@ -81,23 +93,25 @@ fn a_request_over_a_limit_changes_nothing() {
 }
 
 #[test]
-fn a_filter_is_compared_only_with_the_acls_of_its_principal() {
+fn a_filter_is_compared_only_with_the_acls_of_its_principal_or_host() {
     let (mut image, user) = (Image::default(), |number: usize| format!("User:{number}").into());
+    let host = |number: usize| format!("10.0.{}.{}", number / 256, number % 256).into();
     // Comparing all with all would exceed the limit.
     let users = 0..COMPARISONS_MAX.isqrt() + 1;
-    let creations =
-        users.clone().map(|it| AclCreation { principal: user(it), ..creation("t", LITERAL) });
-    create(&mut image, creations.collect()).unwrap();
-    let filters = users.clone().map(|number| DeleteAclsFilter {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: Some(user(number)),
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    });
-    let request = DeleteAclsRequest { filters: filters.collect(), ..Default::default() };
-    assert_eq!(delete_acls(&image, &request).unwrap().records.len(), users.len());
+    let acl = |it| AclCreation { principal: user(it), host: host(it), ..creation("t", LITERAL) };
+    create(&mut image, users.clone().map(acl).collect()).unwrap();
+    for by_host in [false, true] {
+        let filters = users.clone().map(|number| DeleteAclsFilter {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: (!by_host).then(|| user(number)),
+            host_filter: by_host.then(|| host(number)),
+            operation: ANY,
+            permission_type: ANY,
+            ..Default::default()
+        });
+        let request = DeleteAclsRequest { filters: filters.collect(), ..Default::default() };
+        assert_eq!(delete_acls(&image, &request).unwrap().records.len(), users.len());
+    }
 }
