@@ -403,7 +403,7 @@ fn a_share_lag_needs_the_stored_position_and_an_in_sync_replica() {
         let stored = [("a", 0, 3), ("b", 0, 8), ("b", 1, 1), ("far", 0, 1), ("unstarted", 0, -1)];
         data.share_offsets.listed = stored.map(|it| share_offset(it.0, it.1, it.2)).into();
         let deleted = ShareOffset { topic: Uuid([8; 16]), ..share_offset("a", 0, 0) };
-        data.share_offsets.listed.push(deleted);
+        data.share_offsets.listed.push_back(deleted);
     });
     let metrics = body("/metrics", &sample, &History::default());
     let series = |name| Vec::from_iter(metrics.lines().filter_map(|it| it.strip_prefix(name)));
@@ -427,15 +427,18 @@ fn a_share_lag_needs_the_stored_position_and_an_in_sync_replica() {
 }
 
 #[test]
-fn the_share_partition_limit_omits_whole_groups() {
+fn the_share_partition_limit_omits_whole_groups_without_lag() {
     let sample = sample(1, |data| {
-        let sizes = [("a", SHARE_PARTITIONS_MAX as i32 - 1), ("b", 2), ("c", 1)].into_iter();
-        let each = sizes.flat_map(|(id, size)| (0..size).map(move |it| share_offset(id, it, 0)));
+        data.partitions = vec![replica(0)];
+        let sizes = [("a", 2, 10), ("b", 1, 10), ("c", SHARE_PARTITIONS_MAX as i32 - 1, 9)];
+        let each = sizes
+            .into_iter()
+            .flat_map(|(id, size, at)| (0..size).map(move |it| share_offset(id, it, at)));
         (data.share_offsets.listed, data.share_offsets.omitted) = (each.collect(), 10);
     });
     let metrics = body("/metrics", &sample, &History::default());
     let is_exported = |id| metrics.contains(&format!("progress_offset{{group=\"{id}\""));
-    assert_eq!(["a", "b", "c"].map(is_exported), [true, false, true]);
+    assert_eq!(["a", "b", "c"].map(is_exported), [false, true, true]);
     assert_lines(&metrics, &[r#"corelane_metrics_omitted{kind="share_partition"} 12"#]);
 }
 
@@ -449,12 +452,14 @@ fn led_share_partitions_get_one_series_each_up_to_the_limit() {
             in_flight_records: 4,
             expired_locks: 2,
         };
-        data.led_share_partitions = (0..=SHARE_PARTITIONS_MAX as i32).chain([0]).map(led).collect();
+        let idle = |it| LedSharePartition { in_flight_records: 0, expired_locks: 0, ..led(it) };
+        let idle = (0..SHARE_PARTITIONS_MAX as i32).chain([0]).map(idle);
+        data.led_share_partitions = idle.chain([led(99_999)]).collect();
         data.led_share_partitions_omitted = 2;
     });
     let metrics = body("/metrics", &sample, &History::default());
     let (prefix, labels) =
-        ("kafka_server_sharepartitionmetrics", r#"group="g",topic="t",partition="0""#);
+        ("kafka_server_sharepartitionmetrics", r#"group="g",topic="t",partition="99999""#);
     assert_lines(
         &metrics,
         &[
@@ -581,7 +586,8 @@ fn series_and_lists_are_bounded() {
         &metrics,
         &[
             "kafka_server_brokertopicmetrics_messagesin_total 10001",
-            r#"corelane_metrics_omitted{kind="topic"} 1"#,
+            // No shard lists the hosted topic `t`.
+            r#"corelane_metrics_omitted{kind="topic"} 2"#,
             r#"corelane_metrics_omitted{kind="partition"} 12"#,
             r#"corelane_metrics_omitted{kind="group"} 3"#,
             r#"corelane_metrics_omitted{kind="offset"} 5015"#,

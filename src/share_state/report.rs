@@ -13,7 +13,6 @@ const LISTED_MAX: usize = 20_000;
 #[derive(Debug, Default)]
 pub struct ReportPosition {
     last_key: Option<ShareKey>,
-    listed: usize,
 }
 
 impl ShareCoordinator {
@@ -21,23 +20,27 @@ impl ShareCoordinator {
     /// Returns where to continue, if any are left.
     pub fn report(
         &self,
-        ReportPosition { last_key, mut listed }: ReportPosition,
+        ReportPosition { last_key }: ReportPosition,
         budget: &mut usize,
         report: &mut ShareOffsets,
     ) -> Option<ReportPosition> {
         let mut last = last_key.as_ref();
         for (key, entry) in self.store.after(last) {
-            if report.listed.len() >= LISTED_MAX {
-                report.omitted += self.store.len().saturating_sub(listed) as u64;
-                break;
-            }
             if *budget == 0 {
-                return Some(ReportPosition { last_key: last.cloned(), listed });
+                return Some(ReportPosition { last_key: last.cloned() });
             }
             let ShareKey { group, topic, partition } = key.clone();
             let progress = entry.current.state.progress().unwrap_or(Offset(-1));
-            report.listed.push(ShareOffset { group, topic, partition, progress });
-            (*budget, listed, last) = (*budget - 1, listed + 1, Some(key));
+            let (listed, offset) =
+                (&mut report.listed, ShareOffset { group, topic, partition, progress });
+            if progress.0 > 0 {
+                listed.push_front(offset)
+            } else {
+                listed.push_back(offset)
+            }
+            report.omitted += u64::from(listed.len() > LISTED_MAX);
+            listed.truncate(LISTED_MAX);
+            (*budget, last) = (*budget - 1, Some(key));
         }
         None
     }

@@ -341,10 +341,11 @@ fn positions_are_reported_in_slices_up_to_a_limit() {
     };
     let (all, slices) = report(ShareOffsets::default());
     let rows = Vec::from_iter(all.listed.iter().map(|it| (it.partition.0, it.progress.0)));
-    assert_eq!((rows, all.omitted, slices), (vec![(0, 15), (1, -1), (2, 7)], 0, 3));
+    assert_eq!((rows, all.omitted, slices), (vec![(2, 7), (0, 15), (1, -1)], 0, 3));
     let (full, _) =
-        report(ShareOffsets { listed: vec![all.listed[0].clone(); 19_998], omitted: 0 });
-    assert_eq!((full.listed.len(), full.omitted), (20_000, 1));
+        report(ShareOffsets { listed: vec![all.listed[2].clone(); 20_000].into(), omitted: 0 });
+    assert_eq!((full.listed.len(), full.omitted), (20_000, 3));
+    assert_eq!(full.listed.iter().filter(|it| it.progress.0 > 0).count(), 2);
 }
 
 #[test]

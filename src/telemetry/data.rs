@@ -1,5 +1,6 @@
 //! The report of a data shard.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -46,8 +47,8 @@ pub struct DataReport {
     pub partitions_omitted: u64,
     /// Its share sessions and the share partitions that it leads.
     pub share_partitions: SharePartitionsReport,
-    /// The share partitions that it leads, up to a limit.
-    pub led_share_partitions: Vec<LedSharePartition>,
+    /// The share partitions that it leads, up to a limit. Those that are idle come last.
+    pub led_share_partitions: VecDeque<LedSharePartition>,
     /// Share partitions beyond the limit of that list.
     pub led_share_partitions_omitted: u64,
     /// Its partitions of `__consumer_offsets`.
@@ -167,6 +168,13 @@ pub struct LedSharePartition {
     pub in_flight_records: u64,
     /// Counts records whose acquisition lock has expired since it was loaded.
     pub expired_locks: u64,
+}
+
+impl LedSharePartition {
+    /// Whether its metrics are all zero.
+    pub fn is_idle(&self) -> bool {
+        self.in_flight_records == 0 && self.expired_locks == 0
+    }
 }
 
 /// Kafka's `BrokerState`. The discriminant is the value of its metric.
@@ -397,8 +405,8 @@ pub struct ShareStateCounts {
 /// The positions that a shard's share coordinators store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareOffsets {
-    /// The share partitions, up to a limit.
-    pub listed: Vec<ShareOffset>,
+    /// The share partitions, up to a limit. Those without progress come last.
+    pub listed: VecDeque<ShareOffset>,
     /// Share partitions beyond the limit.
     pub omitted: u64,
 }

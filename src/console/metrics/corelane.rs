@@ -82,11 +82,11 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
         let omitted_shares = super::share::write(out, sample);
         super::coordinators::write(out, sample);
         super::groups::write(out, sample);
-        super::tiering::write(out, sample, history);
+        let omitted_tiers = super::tiering::write(out, sample, history);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);
-        omitted(out, sample, omitted_shares);
+        omitted(out, sample, omitted_shares, omitted_tiers);
     }
     for (name, help, value) in [
         ("cpu_seconds_total", "User and system CPU time.", process.cpu_seconds),
@@ -297,7 +297,12 @@ fn share_state(out: &mut Exposition, sample: &Sample) {
     single("corelane_dead_letters_failed_total", "Dead letters that were given up.", failed);
 }
 
-fn omitted(out: &mut Exposition, sample: &Sample, shares: super::share::Omitted) {
+fn omitted(
+    out: &mut Exposition,
+    sample: &Sample,
+    shares: super::share::Omitted,
+    tiers: super::tiering::Omitted,
+) {
     let beyond = |count: usize, limit: usize| count.saturating_sub(limit) as u64;
     let groups = sample.groups();
     let offsets: usize =
@@ -306,16 +311,30 @@ fn omitted(out: &mut Exposition, sample: &Sample, shares: super::share::Omitted)
     let partitions = beyond(sample.node.partitions().count(), PARTITIONS_MAX);
     let offsets = beyond(offsets, listed);
     let each = [
-        ("topic", beyond(sample.node.topics().len(), TOPICS_MAX)),
+        ("topic", omitted_topics(sample)),
         ("partition", partitions + sum(sample, |it| it.partitions_omitted)),
         ("group", beyond(groups.len(), GROUPS_MAX) + sum(sample, |it| it.groups.omitted)),
         ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
         ("share_partition", shares.stored),
         ("led_share_partition", shares.led),
+        ("tiered_topic", tiers.topics),
+        ("tiered_partition", tiers.partitions),
         ("client_quota", sum(sample, |it| it.quotas_omitted)),
     ];
     let each = each.map(|(kind, count)| (labels([("kind", &kind)]), count as f64));
     out.family("corelane_metrics_omitted", "Objects beyond the limits on series.", each);
+}
+
+/// A shard lists every topic that it hosts until it has [`TOPICS_MAX`]. Several shards can omit the
+/// same topic, so the metadata tells how many are missing.
+fn omitted_topics(sample: &Sample) -> u64 {
+    let (listed, node) = (sample.node.topics(), sample.identity.node_id);
+    let image = sample.node.image().filter(|_| listed.len() >= TOPICS_MAX);
+    let unlisted = image.iter().flat_map(|it| it.topics().values()).filter(|topic| {
+        !listed.contains_key(&*topic.name)
+            && topic.partitions.values().any(|it| it.replicas.contains(&node))
+    });
+    (listed.len().saturating_sub(TOPICS_MAX) + unlisted.count()) as u64
 }
 
 fn sum(sample: &Sample, value: fn(&DataReport) -> u64) -> u64 {

@@ -1,10 +1,10 @@
 //! The metrics of share sessions and share partitions, and the lag of share groups.
 
-use base::{Offset, PartitionIndex, SortedMap};
+use base::{CompactSort as _, Offset, PartitionIndex, SortedMap};
 use telemetry::{LedSharePartition, SharePartitionsReport};
 
 use super::exposition::{Definition, Exposition, Labels, labels};
-use super::{SHARE_PARTITIONS_MAX, retain_whole};
+use super::{SHARE_PARTITIONS_MAX, most_useful, retain_whole};
 use crate::Sample;
 use crate::sample::{SharePositions, shown};
 
@@ -62,24 +62,35 @@ fn led(out: &mut Exposition, sample: &Sample) -> u64 {
         Some(((&*it.group, sample.node.image()?.topic_name(it.topic)?, it.partition), it))
     });
     let by_name = SortedMap::from_iter(by_name);
+    let exported = most_useful(&by_name, SHARE_PARTITIONS_MAX, |(_, it)| {
+        (it.expired_locks == 0, it.is_idle())
+    });
     for (name, help, value) in LED {
-        let each = by_name.iter().take(SHARE_PARTITIONS_MAX).map(|((id, topic, partition), it)| {
+        let each = exported.iter().map(|((id, topic, partition), it)| {
             (series_labels(&shown(id), topic, *partition), value(it) as f64)
         });
         out.family(&format!("kafka_server_sharepartitionmetrics_{name}"), help, each);
     }
     let unlisted: u64 = shards().map(|shard| shard.led_share_partitions_omitted).sum();
-    unlisted + by_name.len().saturating_sub(SHARE_PARTITIONS_MAX) as u64
+    unlisted + (by_name.len() - exported.len()) as u64
 }
 
-/// Returns how many share partitions it omits.
+/// Returns how many share partitions it omits. The groups with a lag are kept longest, and then
+/// those with progress.
 fn lag(out: &mut Exposition, sample: &Sample) -> u64 {
-    let mut groups = Vec::from_iter(sample.share_positions());
+    let lag_of = sample.node.lag(sample.identity.node_id);
+    let ranked = sample.share_positions().into_iter().map(|(id, positions)| {
+        let known = || positions.iter().filter(|(_, offset)| offset.0 >= 0);
+        let lags = known().any(|(&(topic, partition), at)| lag_of(topic, partition, *at) > Some(0));
+        ((!lags, known().all(|(_, at)| at.0 == 0), id), positions)
+    });
+    let ranked = SortedMap::from_iter(ranked).into_iter();
+    let mut groups = Vec::from_iter(ranked.map(|((.., id), positions)| (id, positions)));
     let omitted = retain_whole(&mut groups, SHARE_PARTITIONS_MAX, |(_, it)| it.len());
+    groups.compact_sort_by_key(|(id, _)| *id);
     let progress = groups.iter().flat_map(|it| series(it, |_, _, offset| Some(offset.0 as f64)));
     let help = "The start offset plus the acknowledged or archived records after it.";
     out.family("corelane_share_group_progress_offset", help, progress);
-    let lag_of = sample.node.lag(sample.identity.node_id);
     let lag_of = |topic: &str, partition, offset| Some(lag_of(topic, partition, offset)? as f64);
     let lags = groups.iter().flat_map(|it| series(it, lag_of));
     out.family("corelane_share_group_lag", "Records that are not acknowledged or archived.", lags);

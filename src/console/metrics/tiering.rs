@@ -1,5 +1,6 @@
 //! Tiered storage. The sums exist on every broker, so that a first failure is an increase.
 
+use std::cmp::Reverse;
 use std::iter::once;
 use std::ops::AddAssign;
 
@@ -10,7 +11,7 @@ use telemetry::{
 
 use super::exposition::{Definition, Exposition, Labels, labels};
 use super::kafka::QUANTILES;
-use super::{PARTITIONS_MAX, TOPICS_MAX};
+use super::{PARTITIONS_MAX, TOPICS_MAX, most_useful};
 use crate::history::{RemoteTime, merged, remote_times};
 use crate::{History, Sample};
 
@@ -66,25 +67,28 @@ const READS: [Definition<RemoteReads>; 7] = [
     ("fetches_throttled_total", "Reads that the quota left empty.", |it| it.throttled),
 ];
 
-pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) {
+/// What the limits leave without some of its series.
+#[derive(Clone, Copy)]
+pub(super) struct Omitted {
+    pub(super) topics: u64,
+    pub(super) partitions: u64,
+}
+
+pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) -> Omitted {
     let shards = || sample.node.data.iter().filter_map(|shard| shard.tiering.as_ref());
     let sum = |value: &dyn Fn(&TieringReport) -> u64| shards().map(value).sum::<u64>() as f64;
     let name_of = |id| Some(&**sample.node.image()?.topic_name(id)?);
     let counters = shards().flat_map(|it| &it.topics).map(|(id, it)| (name_of(*id), *it));
-    by_topic(out, &COUNTERS, counters);
+    let without_counters = by_topic(out, &COUNTERS, counters, |it| {
+        let errors = it.copy_errors + it.fetch_errors + it.delete_errors + it.rebuild_errors;
+        (errors == 0, magnitude(it.copy_bytes + it.fetch_bytes))
+    });
     let partitions = || shards().flat_map(|it| &it.partitions);
-    by_topic(out, &SIZES, partitions().map(|it| (Some(&*it.name.topic), it.sizes)));
-
-    let led = SortedMap::from_iter(partitions().map(|it| (&it.name, it)));
-    let offsets = OFFSETS.map(|it| ("corelane_partition", it));
-    for (prefix, (name, help, value)) in
-        offsets.into_iter().chain(RETENTION.map(|it| (MANAGER, it)))
-    {
-        let each = led.iter().take(PARTITIONS_MAX).map(|(id, it)| {
-            (labels([("topic", &id.topic), ("partition", &id.partition)]), value(it) as f64)
-        });
-        out.family(&format!("{prefix}_{name}"), help, each);
-    }
+    let sizes = partitions().map(|it| (Some(&*it.name.topic), it.sizes));
+    let omitted = Omitted {
+        topics: by_topic(out, &SIZES, sizes, size_rank).max(without_counters),
+        partitions: by_partition(out, partitions()),
+    };
     let mut lags = SortedMap::from([("copying", 0)]);
     for (cause, it) in partitions().filter_map(|it| Some((it.cause()?, it))) {
         *lags.entry(cause).or_default() += it.sizes.copy_lag_bytes;
@@ -120,6 +124,34 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History) {
     for (name, help, value) in others.into_iter().chain(reads) {
         out.single(&format!("corelane_remote_{name}"), help, value);
     }
+    omitted
+}
+
+/// Those whose copies are delayed are kept longest. Returns how many partitions it omits.
+fn by_partition<'a>(out: &mut Exposition, all: impl Iterator<Item = &'a TieredPartition>) -> u64 {
+    let led = SortedMap::from_iter(all.map(|it| (&it.name, it)));
+    let exported =
+        most_useful(&led, PARTITIONS_MAX, |(_, it)| (it.delay.is_none(), size_rank(&it.sizes)));
+    let offsets = OFFSETS.map(|it| ("corelane_partition", it));
+    for (prefix, (name, help, value)) in
+        offsets.into_iter().chain(RETENTION.map(|it| (MANAGER, it)))
+    {
+        let each = exported.iter().map(|(id, it)| {
+            (labels([("topic", &id.topic), ("partition", &id.partition)]), value(it) as f64)
+        });
+        out.family(&format!("{prefix}_{name}"), help, each);
+    }
+    (led.len() - exported.len()) as u64
+}
+
+/// The largest backlog comes first, and then the largest size.
+fn size_rank(sizes: &RemoteSizes) -> impl Ord + use<> {
+    (magnitude(sizes.copy_lag_bytes + sizes.delete_lag_bytes), magnitude(sizes.remote_bytes))
+}
+
+/// Ranks large numbers first, and keeps similar ones from taking turns.
+fn magnitude(bytes: u64) -> Reverse<Option<u32>> {
+    Reverse(bytes.checked_ilog10())
 }
 
 fn idle_shares(out: &mut Exposition, shards: &[&TieringReport]) {
@@ -175,12 +207,14 @@ fn unserved(sample: &Sample) -> f64 {
         as f64
 }
 
-/// As in Kafka, the series without a label is the sum. It includes deleted topics.
-fn by_topic<'a, T: AddAssign + Copy + Default>(
+/// As in Kafka, the series without a label is the sum. It includes deleted topics. Returns how many
+/// topics it omits.
+fn by_topic<'a, T: AddAssign + Copy + Default, R: Ord>(
     out: &mut Exposition,
     definitions: &[Definition<T>],
     parts: impl Iterator<Item = (Option<&'a str>, T)>,
-) {
+    rank: impl Fn(&T) -> R,
+) -> u64 {
     let (mut all, mut topics) = (T::default(), SortedMap::<&str, T>::new());
     for (topic, part) in parts {
         all += part;
@@ -188,10 +222,12 @@ fn by_topic<'a, T: AddAssign + Copy + Default>(
             *topics.entry(topic).or_default() += part;
         }
     }
+    let exported = most_useful(&topics, TOPICS_MAX, |(_, it)| rank(it));
     for (name, help, value) in definitions {
-        let each = topics.iter().take(TOPICS_MAX);
-        let each = each.map(|(topic, it)| (labels([("topic", topic)]), value(it) as f64));
+        let each =
+            exported.iter().map(|(topic, it)| (labels([("topic", topic)]), value(it) as f64));
         let series = once((Labels::new(), value(&all) as f64)).chain(each);
         out.family(&format!("kafka_server_brokertopicmetrics_{name}"), help, series);
     }
+    (topics.len() - exported.len()) as u64
 }

@@ -1,6 +1,6 @@
 //! The metrics and resources of tiered storage.
 
-use base::{Duration, Offset, Uuid};
+use base::{Duration, Offset, PartitionIndex, TopicPartition, Uuid};
 use cluster_state::{CopyStatus, PartitionState, Snapshot, Tiers};
 use serde_json::json;
 use telemetry::{
@@ -10,8 +10,35 @@ use telemetry::{
 use super::cluster_view::render_on;
 use super::{assert_lines, body, replica, sample};
 use crate::History;
+use crate::metrics::PARTITIONS_MAX;
 
 const MANAGER: &str = "kafka_log_remote_remotelogmanager";
+
+#[test]
+fn the_limits_on_series_keep_what_has_a_backlog() {
+    let partition = |topic: String, copy_lag_bytes| TieredPartition {
+        name: TopicPartition { topic: topic.into(), partition: PartitionIndex(0) },
+        local_start_offset: Offset(5),
+        highest_remote_offset: Offset(4),
+        sizes: RemoteSizes { copy_lag_bytes, ..Default::default() },
+        retention_percent: 0,
+        local_retention_percent: 0,
+        delay: None,
+        error: None,
+    };
+    let quiet = (0..PARTITIONS_MAX).map(|index| partition(index.to_string(), 0));
+    let partitions = quiet.chain([partition("z".into(), 9)]).collect();
+    let report = TieringReport { partitions, ..Default::default() };
+    assert_lines(
+        &body("/metrics", &sample(1, |it| it.tiering = Some(report)), &History::default()),
+        &[
+            r#"kafka_server_brokertopicmetrics_remotecopylagbytes{topic="z"} 9"#,
+            r#"corelane_partition_remote_end_offset{topic="z",partition="0"} 5"#,
+            r#"corelane_metrics_omitted{kind="tiered_topic"} 10001"#,
+            r#"corelane_metrics_omitted{kind="tiered_partition"} 1"#,
+        ],
+    );
+}
 
 #[test]
 fn metrics_sum_by_topic_and_by_cause() {

@@ -389,18 +389,21 @@ impl SharePartitions {
     pub fn list(&self, from: usize, tuning: Tuning, report: &mut DataReport) -> Option<usize> {
         let listed = &mut report.led_share_partitions;
         let end = self.entries.slot_count().min(from + LISTED_PER_TURN.count(tuning));
-        let entries = (from..end).filter_map(|index| self.entries.at(index));
-        listed.extend(entries.take(LISTED_MAX - listed.len()).map(|(_, it)| LedSharePartition {
-            group: Arc::clone(&it.group),
-            topic: it.state_key.topic,
-            partition: it.state_key.partition,
-            in_flight_records: it.in_flight_records,
-            expired_locks: it.expired_locks,
-        }));
-        if listed.len() == LISTED_MAX {
-            report.led_share_partitions_omitted =
-                self.entries.len().saturating_sub(LISTED_MAX) as u64;
-            return None;
+        for (_, entry) in (from..end).filter_map(|index| self.entries.at(index)) {
+            let led = LedSharePartition {
+                group: Arc::clone(&entry.group),
+                topic: entry.state_key.topic,
+                partition: entry.state_key.partition,
+                in_flight_records: entry.in_flight_records,
+                expired_locks: entry.expired_locks,
+            };
+            if led.is_idle() {
+                listed.push_back(led)
+            } else {
+                listed.push_front(led)
+            }
+            report.led_share_partitions_omitted += u64::from(listed.len() > LISTED_MAX);
+            listed.truncate(LISTED_MAX);
         }
         (end < self.entries.slot_count()).then_some(end)
     }

@@ -60,15 +60,17 @@ fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
 }
 
 #[test]
-fn a_report_counts_the_partitions_beyond_its_limit() {
+fn a_report_counts_the_idle_partitions_beyond_its_limit() {
     for (count, omitted) in [(LISTED_MAX - 1, 0), (LISTED_MAX, 0), (LISTED_MAX + 3, 3)] {
         let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
         let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
         replicas.add_partition(&mut shard.cx(), new_log(0, config(&[])), &state(&[1], 1, 0));
         settle(shard, replicas);
-        for group in (0..count).map(|index| Arc::from(index.to_string())) {
+        for index in 1..=count {
+            let group = Arc::from(index.to_string());
             shares.group(&shard.cx(), &group);
-            shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+            let id = shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+            shares.entries.get_mut(id).unwrap().expired_locks = u64::from(index == count);
         }
 
         let (mut report, mut from) = (DataReport::default(), 0);
@@ -77,6 +79,7 @@ fn a_report_counts_the_partitions_beyond_its_limit() {
         }
         assert_eq!(report.led_share_partitions.len(), count - omitted);
         assert_eq!(report.led_share_partitions_omitted, omitted as u64);
+        assert_eq!(report.led_share_partitions[0].expired_locks, 1);
     }
 }
 
