@@ -27,7 +27,7 @@ use crate::hosts::Hosts;
 
 /// Waiting connections of one listener, and rejected ones whose close is delayed. Each holds a
 /// file descriptor. Further ones are closed at once.
-const WAITING_MAX: usize = 1 << 10;
+const WAITING_MAX: usize = 1 << 14;
 /// How long a connection waits. Clients give up after the same time by default.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long requested evictions may take before they are requested again.

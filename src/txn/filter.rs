@@ -11,7 +11,9 @@ use crate::state::State;
 /// Parsing precedes the check of the compiled size, and can take kilobytes per pattern byte.
 const PATTERN_BYTES_MAX: usize = 2 << 10;
 /// Bounds the time to compile a pattern and to match it.
-const COMPILED_PATTERN_BYTES_MAX: usize = 128 << 10;
+const COMPILED_PATTERN_BYTES_MAX: usize = 512 << 10;
+/// A pattern that needs more is compiled with ASCII classes.
+const UNICODE_PATTERN_BYTES_MAX: usize = 128 << 10;
 
 /// Selects transactional ids. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -73,9 +75,11 @@ fn bit(state: State) -> u8 {
 fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| {
         let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(COMPILED_PATTERN_BYTES_MAX);
+        builder.size_limit(UNICODE_PATTERN_BYTES_MAX);
         // Case folding and long repetitions of `\w` compile only for ASCII.
-        builder.build().or_else(|_| builder.unicode(false).build())
+        builder
+            .build()
+            .or_else(|_| builder.unicode(false).size_limit(COMPILED_PATTERN_BYTES_MAX).build())
     };
     // Anchoring would balance the parentheses of `a)(b`.
     build(pattern)?;

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::logs::LogSet;
 
 /// Concurrent verifications per shard. The home shards' memory budgets bound their batches.
-pub(super) const VERIFICATIONS_MAX: Tunable = Tunable::new("verifications", 2, 1 << 16);
+pub(super) const VERIFICATIONS_MAX: Tunable = Tunable::new("verifications", 2, 1 << 18);
 /// Below a producer's default `request.timeout.ms`, so that it retries on the same connection.
 pub(super) const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long, and how often, an add is retried while the previous transaction completes.

@@ -30,7 +30,7 @@ use crate::cluster::{Destination, Item, Outbox, Route};
 
 /// Unsent verifications are limited per destination, so that an unresponsive broker does not affect
 /// others.
-const QUEUE_LEN_MAX: Tunable = Tunable::new("queued verifications", 2, 16_384);
+const QUEUE_LEN_MAX: Tunable = Tunable::new("queued verifications", 2, 1 << 17);
 /// How long a verification may wait to be sent.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A transactional id counts as one more item of its batch for each this many bytes.

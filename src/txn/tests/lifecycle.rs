@@ -231,6 +231,8 @@ fn list_filters() {
     assert_eq!(unknown_states(&state("empty")), ["empty"]);
     let class = |bytes: usize| format!("[{}]", "a".repeat(bytes - 2));
     assert!(ListFilter::new(&pattern(&class(2_048))).is_ok());
+    let uuids = Vec::from_iter((0..90).map(|team| format!("team{team}-[0-9a-f-]{{36}}")));
+    assert!(ListFilter::new(&pattern(&uuids.join("|"))).is_ok());
     for text in ["a)(b", "(a{1000}){1000}", &class(2_049)] {
         let error = ListFilter::new(&pattern(text)).unwrap_err();
         assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);

@@ -187,7 +187,7 @@ fn an_unresponsive_broker_has_its_own_limit_and_deadlines() {
     harness.turn();
     assert_eq!(
         harness.results(),
-        [UNAVAILABLE; QUEUE_LEN_MAX.default_count() - 4 * BATCH_ITEMS_MAX]
+        vec![UNAVAILABLE; QUEUE_LEN_MAX.default_count() - 4 * BATCH_ITEMS_MAX]
     );
     harness.fixture.advance(REQUEST_TIMEOUT - QUEUE_TIMEOUT);
     harness.turn();
