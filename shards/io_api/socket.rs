@@ -134,6 +134,12 @@ pub enum SocketEffect {
         /// Whether to drain the send queue first.
         flush: bool,
     },
+    /// Ends the inbound connections of another shard without its help, including those that wait
+    /// to be accepted by it. That shard later sees them as closed by their peers.
+    DisconnectShard {
+        /// A shard whose thread is blocked.
+        shard: ShardId,
+    },
     /// Stops reading, for backpressure. Bytes already read in this turn may still arrive.
     PauseRead {
         /// The connection.

@@ -460,7 +460,7 @@ impl<M: Send + 'static> Core<M> {
 
     #[inline(never)]
     fn perform_sockets(&mut self, now: Instant) {
-        let Self { ring, events, files, network, links, deferred, .. } = self;
+        let Self { ring, events, files, network, links, deferred, shards, shared, .. } = self;
         let mut ctx = Context { ring, events, now };
         for (owner, effect) in deferred.sockets.drain(..) {
             match effect {
@@ -470,6 +470,7 @@ impl<M: Send + 'static> Core<M> {
                 SocketEffect::HandOver { socket, to, listener } => {
                     let location = links.location(to);
                     let Some(connection) = network.release(owner, socket) else { continue };
+                    shared.inbound.assign(to, &connection.socket);
                     let (socket, peer) = (connection.socket, connection.peer);
                     let transport = connection.transport;
                     let accepted =
@@ -483,10 +484,11 @@ impl<M: Send + 'static> Core<M> {
                 SocketEffect::Move { socket, to, state } => {
                     let (location, connection) =
                         (links.location(to), network.detach(owner, socket, ctx.ring));
+                    connection.iter().for_each(|it| shared.inbound.assign(to, &it.socket));
                     let moved = Box::new(Moved { owner: location.owner, connection, state });
                     links.hand_over(location.thread, Transfer::Moved(moved), &mut self.handed_over);
                 }
-                effect => network.perform(owner, effect, &mut ctx),
+                effect => network.perform((owner, shards[usize::from(owner)]), effect, &mut ctx),
             }
         }
     }

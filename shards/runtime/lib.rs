@@ -17,6 +17,7 @@ mod current_shard;
 mod disk_queues;
 mod files;
 mod handshake;
+mod inbound;
 mod links;
 mod load;
 mod monitor;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
 use io_api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect};
-use io_api::{SocketId, Token};
+use io_api::{ShardId, SocketId, Token};
 use uring::{ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 use uring::{SocketBuffers, io_error};
 
@@ -117,13 +117,13 @@ impl Network {
     /// Performs a socket effect, except for those that the event loop handles itself.
     pub(crate) fn perform<M>(
         &mut self,
-        owner: MachineId,
+        (owner, shard): (MachineId, ShardId),
         effect: SocketEffect,
         ctx: &mut Context<'_, M>,
     ) {
         match effect {
             SocketEffect::Listen { token, address, backlog, tls } => {
-                let result = self.listen(owner, token, address, backlog, tls, ctx);
+                let result = self.listen((owner, shard), token, address, backlog, tls, ctx);
                 ctx.events.push((owner, Event::Listening { token, result }));
             }
             SocketEffect::StopListening { token } => {
@@ -149,6 +149,7 @@ impl Network {
             }
 
             SocketEffect::Close { socket, flush } => self.close(owner, socket, flush, ctx),
+            SocketEffect::DisconnectShard { shard } => self.shared.inbound.disconnect(shard),
             SocketEffect::PauseRead { socket } => {
                 if let Some(connection) = self.connection(owner, socket) {
                     connection.paused = true;
@@ -170,7 +171,7 @@ impl Network {
 
     fn listen<M>(
         &mut self,
-        owner: MachineId,
+        (owner, shard): (MachineId, ShardId),
         token: Token,
         address: SocketAddr,
         backlog: i32,
@@ -182,6 +183,7 @@ impl Network {
         let listener = Arc::new(Listener::open(address, backlog, buffers).map_err(failed)?);
         let bound = listener.address().map_err(failed)?;
         warn_of_capped_buffers(bound, buffers, listener.buffers());
+        self.shared.inbound.add_listener(shard, &listener);
         let number = self.next_listener_number;
         self.next_listener_number += 1;
         let operation = Operation::Accept(Arc::clone(&listener));

@@ -9,6 +9,7 @@ use uring::{EventFd, RingHandle};
 
 use crate::clock::Clock;
 use crate::counters::{Counters, CountersSnapshot};
+use crate::inbound::Inbound;
 use crate::open_files::OpenFiles;
 use crate::resolver::Lookups;
 
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     termination: EventFd,
     clock: Clock,
     pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) inbound: Inbound,
     pub(crate) lookups: Arc<Lookups>,
     pub(crate) receive_memory: SharedMemory,
     /// When a shortage of descriptors or memory may next be logged, in nanoseconds.
@@ -112,6 +114,7 @@ impl Shared {
             termination: eventfd()?,
             clock: Clock::start(),
             open_files: Arc::new(open_files),
+            inbound: Inbound::default(),
             lookups,
             receive_memory,
             warn_of_shortage_at: AtomicU64::new(0),

@@ -22,6 +22,8 @@ pub(crate) struct Links {
     pub(crate) isolated_until: BTreeMap<usize, Instant>,
     /// By node and port.
     pub(crate) blocked_until: BTreeMap<(usize, u16), Instant>,
+    /// The same, but clients are not affected.
+    pub(crate) blocked_for_nodes_until: BTreeMap<(usize, u16), Instant>,
 }
 
 impl Links {
@@ -38,6 +40,12 @@ impl Links {
             let is_lost = random.chance(link.loss_percent);
             at = at + link.distance + RETRANSMISSION_TIMEOUT * u32::from(is_lost);
         }
-        server.and_then(|it| self.blocked_until.get(&(it, port))).map_or(at, |it| at.max(*it))
+        let Some(listener) = server.map(|it| (it, port)) else { return at };
+        let for_nodes = client.and_then(|_| self.blocked_for_nodes_until.get(&listener));
+        self.blocked_until
+            .get(&listener)
+            .into_iter()
+            .chain(for_nodes)
+            .fold(at, |at, it| at.max(*it))
     }
 }

@@ -418,6 +418,14 @@ impl Network {
         self.shut_down(now, connection, side, Shutdown::Both, flush);
     }
 
+    /// Sends a FIN on each connection that the shard has accepted or serves.
+    pub(crate) fn disconnect_shard(&mut self, now: Instant, shard: ShardAddr) {
+        let ends = self.sockets.get(&shard).into_iter().flat_map(Slab::iter).map(|(_, end)| *end);
+        for (connection, side) in Vec::from_iter(ends.filter(|(_, side)| *side == 1)) {
+            self.shut_down(now, connection, side, Shutdown::Write, false);
+        }
+    }
+
     pub(crate) fn set_paused(
         &mut self,
         now: Instant,

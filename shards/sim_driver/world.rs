@@ -276,6 +276,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.links.blocked_until.insert((node, port), self.now + duration);
     }
 
+    /// The same for the connections from other nodes only. Clients still reach the port.
+    pub fn block_port_for_nodes(&mut self, node: NodeId, port: u16, duration: Duration) {
+        self.note(format_args!("no node reaches port {port} of n{node} for {duration:?}"), &[]);
+        self.network.links.blocked_for_nodes_until.insert((node, port), self.now + duration);
+    }
+
     /// A firewall forgets the connections that a node has open to `port`. New ones work.
     pub fn silence_connections(&mut self, node: NodeId, port: u16, duration: Duration) {
         self.note(format_args!("n{node} loses its flows to port {port} for {duration:?}"), &[]);
@@ -778,6 +784,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 network.send(now, from, socket, parts, requested);
             }
             SocketEffect::Close { socket, flush } => network.close(now, from, socket, flush),
+            SocketEffect::DisconnectShard { shard } => {
+                network.disconnect_shard(now, ShardAddr { node: from.node, shard });
+            }
             SocketEffect::PauseRead { socket } => network.set_paused(now, from, socket, true),
             SocketEffect::ResumeRead { socket } => network.set_paused(now, from, socket, false),
         }

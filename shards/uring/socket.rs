@@ -209,6 +209,11 @@ impl Listener {
         }
     }
 
+    /// Closes up to `count` of the connections that wait to be accepted.
+    pub fn close_waiting(&self, count: usize) {
+        (0..count).map_while(|_| self.accept().ok()).for_each(drop);
+    }
+
     /// Takes a waiting connection, or fails with `WouldBlock`.
     pub(crate) fn accept(&self) -> io::Result<OwnedFd> {
         retry(|| net::accept_with(self, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC))

@@ -17,6 +17,7 @@ mod brokers;
 mod configs;
 mod controllers;
 mod damage;
+mod deposition;
 mod describe_configs;
 mod directories;
 mod elections;
@@ -60,6 +61,7 @@ pub use configs::{
 };
 pub use controllers::{register_controller, unregister_controller};
 pub use damage::HeldReassignments;
+pub use deposition::add_deposition;
 pub use describe_configs::{DescribeBudget, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
 pub use elections::{UncleanChoices, balance_leaders, elect_leaders, elect_unclean_leaders};

@@ -13,6 +13,7 @@ mod api_key;
 pub mod clocks;
 mod coordinator;
 pub mod damage;
+pub mod deposition;
 mod envelope;
 mod error_code;
 pub mod extensions;

@@ -650,7 +650,9 @@ impl Quorum {
         let (image, (mode, heard_at)) = self.publisher.image().zip(self.broker.demotion_mode())?;
         // The active controller applies records before they are written.
         let waiting_since = self.driver.waiting_since().filter(|_| !self.is_active());
-        let situation = Situation { image, mode, heard_at, waiting_since };
+        let deposition = self.broker.deposition(image);
+        let is_demoted = deposition.is_some() || image.demotion(self.params.node).is_some();
+        let situation = Situation { image, mode, heard_at, waiting_since, is_demoted, deposition };
         if let Some(report) = self.health.poll(now, situation, effects) {
             self.broker.set_health(now, report);
         }

@@ -1,6 +1,9 @@
 //! The quorum shard's periodic check of a data shard (decision 0088).
 
+use std::sync::Arc;
+
 use base::{CompactSort, Duration, NodeId};
+use protocol::deposition::Deposition;
 use protocol::health::AckTime;
 
 /// What the node as a whole knows.
@@ -10,6 +13,10 @@ pub struct HealthCheck {
     pub may_act: bool,
     /// Set while the node cannot learn of elections: the brokers that it does not hear from.
     pub isolated_from: Option<Vec<NodeId>>,
+    /// Set if the controller has moved leaders of the node, and its metadata cannot show that.
+    pub deposition: Option<Arc<Deposition>>,
+    /// Whether the node is demoted and another shard is blocked, so that requests wait in vain.
+    pub has_blocked_shard: bool,
     /// Whether the shard closes the connections of its clients, so that they ask other brokers.
     pub disconnects_clients: bool,
 }

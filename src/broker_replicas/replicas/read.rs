@@ -297,6 +297,9 @@ fn validate(
         // The follower's metadata may be newer.
         return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
     }
+    if !partition.is_leader() && is_dead_end(log, partition, mode, offset) {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     if !partition.is_leader() && offset > log.written_end_offset() {
         // An offset that is known to exist must not reset the consumer's position (KIP-392).
         if offset <= log.end_offset() || Some(offset) <= partition.leader_high_watermark() {
@@ -325,6 +328,16 @@ fn validate(
     fetched.last_stable_offset = log.last_stable_offset();
     fetched.log_start_offset = log_start_offset;
     Ok(())
+}
+
+/// Whether a rack-aware consumer has read all that this follower has, and may get no more because
+/// the follower is out of sync. Clients would stay for five minutes. If the metadata is stale, the
+/// leader sends the consumer here again, and it still gets each new record.
+#[inline]
+fn is_dead_end(log: &ManagedLog, follower: &Partition, mode: &FetchMode, offset: Offset) -> bool {
+    !follower.is_in_sync()
+        && matches!(mode.source, FetchSource::Nearest(_))
+        && offset >= log.readable_end(mode.read_committed)
 }
 
 /// Whether this follower sends a consumer back to the leader. Both judge by the metadata, so that

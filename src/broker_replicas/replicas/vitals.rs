@@ -1,7 +1,7 @@
 //! The replicas' part of a health check: stalled disks, the followers' acknowledgement times, and
 //! the partitions that this broker has probably lost (decision 0088).
 
-use base::{Duration, Instant, NodeId, Token};
+use base::{Duration, Instant, Token};
 use protocol::health::{AckTime, OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL};
 use shard_messages::{HealthCheck, ShardHealth};
 
@@ -41,7 +41,7 @@ impl Vitals {
             let stall = &mut health.stalls[usize::from(log.directory())];
             let wait = disk_wait(now, logs, token, partition);
             *stall = wait.max(*stall);
-            time_followers(cx, (log, wait), partition, check.isolated_from.as_deref(), health);
+            time_followers(cx, (log, wait), partition, check, health);
         }
         // A disk that completes other work is busy, and not stuck.
         self.disks.resize(count, (0, Instant::ZERO));
@@ -71,17 +71,16 @@ fn disk_wait(now: Instant, logs: &LogSet, token: Token, partition: &mut Partitio
     now.since(since) * u32::from(is_waiting)
 }
 
-/// `silent_peers` is set while the node cannot learn of elections.
 fn time_followers(
     cx: &Context<'_>,
     (log, disk_wait): (&ManagedLog, Duration),
     partition: &mut Partition,
-    silent_peers: Option<&[NodeId]>,
+    check: &HealthCheck,
     health: &mut ShardHealth,
 ) {
     let (Some(image), Some(leader)) = (cx.image, partition.followers_mut()) else { return };
     let (now, key) = (cx.now.mono, log.key());
-    let (fastest, mut lost) = (leader.fastest_ack(now), silent_peers.map(<[NodeId]>::to_vec));
+    let (fastest, mut lost) = (leader.fastest_ack(now), check.isolated_from.clone());
     for (node, is_in_sync, it) in leader.read_stopwatches(now, log.written_end_offset()) {
         if let Some(lost) = lost.as_mut().filter(|_| it.is_pending && it.time >= PEER_TIMEOUT) {
             lost.push(node);
@@ -100,13 +99,17 @@ fn time_followers(
             health.followers.push(AckTime { node, directory, time, is_pending, fastest });
         }
     }
-    let is_abandoned = lost.is_some_and(|lost| {
-        let isr = leader.isr();
-        // Followers cannot be behind records that the leader has failed to write.
-        let is_unwritten = disk_wait >= PEER_TIMEOUT && log.written_end_offset() < log.end_offset();
-        isr.len() > 1
-            && (is_unwritten || isr.iter().all(|id| *id == cx.setup.node || lost.contains(id)))
-    });
+    let id = (key.topic, key.partition);
+    let is_deposed = check.deposition.as_ref().is_some_and(|it| !it.retained.contains(&id));
+    let is_abandoned = is_deposed
+        || lost.is_some_and(|lost| {
+            let isr = leader.isr();
+            // Followers cannot be behind records that the leader has failed to write.
+            let is_unwritten =
+                disk_wait >= PEER_TIMEOUT && log.written_end_offset() < log.end_offset();
+            isr.len() > 1
+                && (is_unwritten || isr.iter().all(|id| *id == cx.setup.node || lost.contains(id)))
+        });
     health.has_abandoned |= is_abandoned;
     partition.watch.timed_after = Some(log.written_end_offset());
     partition.watch.abandoned_until = now + OBSERVER_PAUSE * u32::from(is_abandoned);

@@ -180,8 +180,13 @@ impl Handlers {
         self.requests.server_mut().dismiss_clients(cx.now.mono, cx.effects);
     }
 
-    pub(crate) fn dismiss_waiting(&mut self, cx: &mut Context<'_>, wait: Duration) {
-        self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, cx.effects);
+    pub(crate) fn dismiss_waiting(
+        &mut self,
+        cx: &mut Context<'_>,
+        wait: Duration,
+        is_selected: fn(&network::ApiDescriptor) -> bool,
+    ) {
+        self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, is_selected, cx.effects);
     }
 
     /// Sends the responses of this turn.

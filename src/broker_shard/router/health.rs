@@ -3,6 +3,8 @@
 use base::{Instant, NodeId, SortedMap};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
+use network::ApiDescriptor;
+use protocol::ApiKey;
 use protocol::health::{OBSERVER_PAUSE, PEER_TIMEOUT};
 use shard_messages::{HealthCheck, Reply, ShardHealth};
 
@@ -51,8 +53,12 @@ impl Router {
         self.abandon_demoted(cx);
         if check.disconnects_clients {
             self.handlers.dismiss_clients(cx);
+        } else if check.has_blocked_shard {
+            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, |api| !api.is_forwarded());
         } else if cx.image.is_some_and(|it| it.demotion(cx.setup.node).is_some()) {
-            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT);
+            // Coordinators have deadlines of their own, and a JoinGroup may wait for minutes.
+            let is_data = |api: &ApiDescriptor| matches!(api.key, ApiKey::Produce | ApiKey::Fetch);
+            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, is_data);
         }
     }
 

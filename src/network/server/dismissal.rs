@@ -2,9 +2,9 @@
 
 use base::{Duration, Instant, Token};
 use io_api::Effects;
-use protocol::ApiKey;
 
 use super::Server;
+use crate::ApiDescriptor;
 
 /// The client ids of the commands and the console, with which an operator examines the broker.
 const TOOL_PREFIX: &str = "corelane";
@@ -18,12 +18,17 @@ impl<S: Default> Server<S> {
         self.dismiss(now, all.map(|it| it.0).collect(), effects);
     }
 
-    /// Closes the connections whose Produce or Fetch has waited this long for a partition.
-    pub fn dismiss_waiting<M>(&mut self, now: Instant, wait: Duration, effects: &mut Effects<M>) {
+    /// Closes the connections whose request of a selected API has waited this long for a shard.
+    pub fn dismiss_waiting<M>(
+        &mut self,
+        now: Instant,
+        wait: Duration,
+        is_selected: fn(&ApiDescriptor) -> bool,
+        effects: &mut Effects<M>,
+    ) {
         let stuck = self.pending().filter(|id| self.is_held(*id)).filter_map(|id| {
             let it = self.context(id).filter(|it| now.since(it.received_at) >= wait)?;
-            let is_data = matches!(it.api.key, ApiKey::Produce | ApiKey::Fetch);
-            self.by_socket.get(&it.socket).copied().filter(|_| is_data)
+            self.by_socket.get(&it.socket).copied().filter(|_| is_selected(it.api))
         });
         self.dismiss(now, stuck.collect(), effects);
     }

@@ -28,6 +28,7 @@ use metadata::Image;
 use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::damage::DamageReport;
+use protocol::deposition::Deposition;
 use protocol::health::{DemotionMode, HealthReport, REPORT_INTERVAL};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
 use shard_messages::{Endpoint, Message, QuorumReply};
@@ -114,6 +115,8 @@ pub(crate) struct BrokerLifecycle {
     health: HealthReport,
     /// The mode in the last accepted heartbeat's response, and the time of that.
     demotion_mode: (DemotionMode, Instant),
+    /// What the broker still leads, if that response has said so.
+    deposition: Option<Arc<Deposition>>,
     is_in_flight: bool,
     /// The requests that have timed out since the last response.
     timeouts: u32,
@@ -166,6 +169,7 @@ impl BrokerLifecycle {
             damage_reporter: DamageReporter::new(params.data_shards),
             health: crate::health::empty_report(params),
             demotion_mode: Default::default(),
+            deposition: None,
             is_in_flight: false,
             timeouts: 0,
             is_idle: false,
@@ -315,6 +319,11 @@ impl BrokerLifecycle {
     pub(crate) fn demotion_mode(&self) -> Option<(DemotionMode, Instant)> {
         let is_serving = matches!(self.state, State::Running | State::Stopping);
         Some(self.demotion_mode).filter(|it| it.0 != DemotionMode::Off && is_serving)
+    }
+
+    /// What the controller has said about this broker's leaders, unless `image` shows it too.
+    pub(crate) fn deposition(&self, image: &Image) -> Option<&Arc<Deposition>> {
+        self.deposition.as_ref().filter(|it| image.provenance().last_offset < it.offset)
     }
 
     /// Sends a report at once, unless the operator has chosen the heartbeat interval.
@@ -523,6 +532,7 @@ impl BrokerLifecycle {
             error => return tracing::info!(%error, "broker heartbeat was rejected"),
         }
         self.log_reporter.on_response(&response.unknown_tags, self.epoch);
+        self.deposition = Deposition::read(&response.unknown_tags).map(Arc::new);
         self.demotion_mode = (DemotionMode::read(&response.unknown_tags), now);
         if self.demotion_mode.0 == DemotionMode::Off {
             let HealthReport { lag_time, min_isr, .. } = self.health;

@@ -395,6 +395,7 @@ fn broker_heartbeat(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteRes
         cx.active.balancer().on_heartbeat(request, &mut proposal.response);
         cx.active.offline_partitions().on_heartbeat(request, &mut proposal.response);
         cx.active.health().on_heartbeat(cx.now.mono, image, request, &mut proposal.response);
+        controller::add_deposition(image, request, &mut proposal.response);
         proposal
     })
 }

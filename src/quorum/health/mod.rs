@@ -7,9 +7,12 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use base::{Duration, Instant, NodeId, ShardId, Token, millis};
-use io_api::Effects;
+use io_api::{Effects, SocketEffect};
 use metadata::Image;
+use protocol::deposition::Deposition;
 use protocol::health::{
     DemotionMode, DirectoryProgress, HealthReport, OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL,
     STALL_TIMEOUT,
@@ -33,6 +36,10 @@ pub(crate) struct Situation<'a> {
     pub(crate) heard_at: Instant,
     /// Since when the metadata log has waited for its disk.
     pub(crate) waiting_since: Option<Instant>,
+    /// Whether the metadata or the controller says that this broker is demoted.
+    pub(crate) is_demoted: bool,
+    /// What the broker still leads, if its metadata cannot show that.
+    pub(crate) deposition: Option<&'a Arc<Deposition>>,
 }
 
 #[derive(Debug)]
@@ -149,7 +156,10 @@ impl HealthMonitor {
         }
         (self.checked_at, self.is_collecting) = (now, true);
         self.probes.advance(now, situation.image, effects);
-        let check = self.next_check(now, situation);
+        let mut check = self.next_check(now, situation);
+        if check.may_act && situation.is_demoted {
+            check.has_blocked_shard = self.disconnect_blocked_shards(now, effects);
+        }
         for (shard, since) in (0..).zip(&mut self.awaited).filter(|it| it.1.is_none()) {
             *since = Some(now);
             let body = Request::Health(Box::new(check.clone()));
@@ -164,14 +174,28 @@ impl HealthMonitor {
         let is_isolated = self.observed(now, Some(contact)) >= self.controller_timeout
             && now.since(self.followed_at) >= PEER_TIMEOUT;
         let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
-        let misses_elections = may_act && (is_isolated || is_stalled);
+        let deposition = situation.deposition.filter(|_| may_act).cloned();
+        let misses_elections = may_act && (is_isolated || is_stalled || deposition.is_some());
         let disconnects_clients =
             misses_elections && self.has_abandoned && self.disconnect_at <= now;
         if disconnects_clients {
             self.disconnect_at = now + DISCONNECT_INTERVAL;
         }
         let isolated_from = misses_elections.then(|| self.silent_peers.clone());
-        HealthCheck { may_act, isolated_from, disconnects_clients }
+        let has_blocked_shard = false;
+        HealthCheck { may_act, isolated_from, deposition, disconnects_clients, has_blocked_shard }
+    }
+
+    /// A blocked shard cannot send its clients away itself. Returns whether there is one.
+    fn disconnect_blocked_shards(&self, now: Instant, effects: &mut Effects<Message>) -> bool {
+        let mut has_blocked_shard = false;
+        for (shard, since) in (0..).map(ShardId).zip(&self.awaited) {
+            if self.observed(now, *since) >= STALL_TIMEOUT {
+                effects.socket(SocketEffect::DisconnectShard { shard });
+                has_blocked_shard = true;
+            }
+        }
+        has_blocked_shard
     }
 
     fn report(&mut self, now: Instant, situation: Situation<'_>) -> HealthReport {

@@ -14,6 +14,8 @@ fn check(monitor: &mut HealthMonitor, has_abandoned: Option<bool>) -> bool {
         mode: DemotionMode::Act,
         heard_at: Instant::ZERO,
         waiting_since: None,
+        is_demoted: false,
+        deposition: None,
     };
     assert!(monitor.poll(monitor.next_timer(), situation, &mut effects).is_none());
     if let Some(has_abandoned) = has_abandoned {

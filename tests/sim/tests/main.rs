@@ -8,6 +8,7 @@ mod configs;
 mod crowds;
 mod damage_reports;
 mod demotion;
+mod dismissal;
 mod doubtful_reads;
 mod fencing;
 mod groups;
