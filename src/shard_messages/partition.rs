@@ -112,10 +112,21 @@ pub struct FetchParams {
     pub partitions: Vec<FetchPartition>,
     /// How to read.
     pub mode: FetchMode,
-    /// Whether the request was read before. Only its arrival shows that a follower is alive.
-    pub is_reread: bool,
+    /// Why the owner reads.
+    pub cause: ReadCause,
     /// Set if the request waits when there is too little data.
     pub delay: Option<FetchDelay>,
+}
+
+/// Why an owner reads the partitions of a Fetch. Only an arrival shows that a follower is alive, so
+/// a reread that is taken for one could return a stopped follower to the ISR.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReadCause {
+    /// The request has just been received. The owner records a follower's positions.
+    Arrival,
+    /// The same request is read again, after a wake-up, a timeout or a response of its stream.
+    #[default]
+    Reread,
 }
 
 /// The fields of a Fetch request that apply to all its partitions.
@@ -132,6 +143,12 @@ pub struct FetchMode {
 }
 
 impl FetchMode {
+    /// Whether it reads for a client, and not for a follower or a repair.
+    #[inline]
+    pub fn is_consumer(&self) -> bool {
+        self.follower.is_none() && self.source != FetchSource::Repair
+    }
+
     /// Whether the two differ at most in their byte limits, which decide nothing about a partition
     /// without new records.
     #[inline]

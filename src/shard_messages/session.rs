@@ -7,7 +7,7 @@
 
 use base::{Instant, Offset};
 
-use crate::partition::{FetchMode, FetchPartition, Fetched};
+use crate::partition::{FetchMode, FetchPartition, Fetched, ReadCause};
 
 /// Identifies a partition within its session. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,8 +25,8 @@ pub struct SessionFetch {
     pub changes: Vec<(SessionSlot, Option<SessionPartition>)>,
     /// How to read.
     pub mode: FetchMode,
-    /// Whether the request arrived earlier. Only its arrival shows that a follower is alive.
-    pub is_reread: bool,
+    /// Why the owner reads.
+    pub cause: ReadCause,
     /// The request's minimum bytes; 0 if it does not wait.
     pub bytes_min: u32,
     /// Whether the session spans several owners, which then report any new data.

@@ -17,7 +17,7 @@ use protocol::ErrorCode;
 use records::{Batch, BatchBuilder, Compression, MaxTimestamp, NewRecord, Stamp};
 use shard_messages::{
     AppendPartition, AppendRequest, FetchMode, FetchParams, FetchPartition, FetchSource, Message,
-    OperationOutput, PartitionKey, Reply, Request,
+    OperationOutput, PartitionKey, ReadCause, Reply, Request,
 };
 
 pub(crate) use super::time_slices::{BYTES_PER_SLICE, SEARCHES_MAX};
@@ -420,7 +420,7 @@ pub fn fetch_params(partitions: i32) -> FetchParams {
             follower: None,
             source: FetchSource::AnyReplica,
         },
-        is_reread: false,
+        cause: ReadCause::Arrival,
         delay: None,
     }
 }

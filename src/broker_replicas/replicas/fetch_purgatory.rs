@@ -2,7 +2,7 @@
 
 use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use io_api::SocketId;
-use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, Readiness, Request};
+use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, ReadCause, Readiness, Request};
 
 use super::lookups::Lookups;
 use super::read::FetchData;
@@ -60,7 +60,8 @@ impl FetchPurgatory {
     ) {
         let bytes_min = if delay.is_shared { 0 } else { delay.bytes_min };
         let needed = Readiness::bytes(bytes_min).max(found.one_more());
-        let (params, lookups) = (FetchParams { is_reread: true, ..params }, Lookups::default());
+        let (params, lookups) =
+            (FetchParams { cause: ReadCause::Reread, ..params }, Lookups::default());
         let fetch = DelayedFetch {
             home,
             delay,

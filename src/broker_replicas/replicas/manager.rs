@@ -17,8 +17,8 @@ use commitlog::{Checkpoints, LogState};
 use io_api::FileOutcome;
 use protocol::ErrorCode;
 use shard_messages::{
-    AppendRequest, FetchParams, FetchPartition, HealthCheck, Operation, PartitionKey, Reply,
-    Request, ShardHealth,
+    AppendRequest, FetchParams, FetchPartition, HealthCheck, Operation, PartitionKey, ReadCause,
+    Reply, Request, ShardHealth,
 };
 use telemetry::{DataReport, TopicCounters};
 
@@ -363,7 +363,7 @@ impl ReplicaManager {
             self.fetches.cancel(from.shard, delay.connection);
         }
         if let Some(follower) = params.mode.follower
-            && !std::mem::replace(&mut params.is_reread, true)
+            && std::mem::replace(&mut params.cause, ReadCause::Reread) == ReadCause::Arrival
         {
             self.record_progress(cx, follower, &params.partitions);
         }

@@ -6,7 +6,7 @@ use io_api::Part;
 use protocol::ErrorCode;
 use shard_messages::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
-    Parts, Readiness,
+    Parts, ReadCause, Readiness,
 };
 use tiering::read::{FailureKind, Read as RemoteRead};
 
@@ -237,7 +237,9 @@ fn is_in_doubt(log: &Log, offset: Offset) -> bool {
 /// not know the topic yet.
 #[cold]
 fn is_deleted(cx: &Context<'_>, params: &FetchParams, part: &FetchPartition) -> bool {
-    params.is_reread && params.mode.follower.is_none() && cx.topic_name(part.key.topic).is_none()
+    params.cause == ReadCause::Reread
+        && params.mode.follower.is_none()
+        && cx.topic_name(part.key.topic).is_none()
 }
 
 #[inline]

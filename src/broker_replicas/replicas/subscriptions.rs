@@ -6,8 +6,8 @@
 
 use base::{Bookmark, Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use shard_messages::{
-    FetchMode, FetchPartition, Fetched, Follower, Readiness, Reply, SentOffsets, SessionFetch,
-    SessionPartition, SessionReport, SessionSlot,
+    FetchMode, FetchPartition, Fetched, Follower, ReadCause, Readiness, Reply, SentOffsets,
+    SessionFetch, SessionPartition, SessionReport, SessionSlot,
 };
 
 use super::blocker::Blocker;
@@ -116,16 +116,8 @@ impl Subscriptions {
         by: Requester,
         fetch: SessionFetch,
     ) -> SubscriptionId {
-        let SessionFetch {
-            session,
-            changes,
-            mode,
-            is_reread,
-            bytes_min,
-            is_shared,
-            stays_open,
-            until,
-        } = fetch;
+        let SessionFetch { session, changes, mode, bytes_min, is_shared, stays_open, until, .. } =
+            fetch;
         let id = SubscriptionId { home: by.shard, session };
         let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
         subscription.fail_request(cx);
@@ -134,7 +126,7 @@ impl Subscriptions {
             _ => State::Requested { by, bytes_min, is_shared, until },
         };
         // A reread can replace a notification that waits for a log.
-        subscription.has_arrival |= !is_reread;
+        subscription.has_arrival |= fetch.cause == ReadCause::Arrival;
         subscription.stays_open = stays_open;
         if !subscription.mode.has_same_reader(&mode) {
             subscription.activate_all(partitions);

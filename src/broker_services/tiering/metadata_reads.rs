@@ -10,7 +10,8 @@ use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records, fetch_request};
 use shard_messages::{
-    FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, ReplyReceiver, Request,
+    FetchMode, FetchParams, FetchPartition, ListOffset, PartitionKey, ReadCause, ReplyReceiver,
+    Request,
 };
 use tiering::{METADATA_TOPIC, Query, QueryResult, ReaderId};
 
@@ -111,7 +112,7 @@ impl Item for Read {
             bytes_max: batch.iter().map(|it| it.bytes_max).sum::<u32>(),
             ..Default::default()
         };
-        Request::Fetch(FetchParams { partitions, mode, is_reread: false, delay: None })
+        Request::Fetch(FetchParams { partitions, mode, cause: ReadCause::Arrival, delay: None })
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {

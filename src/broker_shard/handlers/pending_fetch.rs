@@ -3,7 +3,7 @@
 
 use base::{Duration, Instant, ShardId};
 use broker_codecs::ListedResults;
-use shard_messages::{FetchMode, Fetched, SessionSlot};
+use shard_messages::{FetchMode, Fetched, ReadCause, SessionSlot};
 
 /// A Fetch within a session.
 #[derive(Debug, Default)]
@@ -11,6 +11,9 @@ pub(super) struct IncrementalFetch {
     pub(super) session: i32,
     pub(super) mode: FetchMode,
     pub(super) wait: Wait,
+    /// The cause for an owner to which a partition has moved. Until the first response of a stream,
+    /// no owner may have seen the follower's position in it.
+    pub(super) cause: ReadCause,
     /// Partitions without a route.
     pub(super) rejected: Vec<(SessionSlot, Fetched)>,
     /// The latest report of each owner, unless it is empty.
@@ -56,8 +59,6 @@ pub(super) struct StreamedFetch {
     pub(super) received: u32,
     /// Whether it stays pending after a response.
     pub(super) stays_open: bool,
-    /// Whether it has had a response. The owners had recorded its positions by then.
-    pub(super) has_responded: bool,
     /// Whether an owner has changes that no report describes.
     pub(super) has_changes: bool,
     pub(super) pause: Pause,

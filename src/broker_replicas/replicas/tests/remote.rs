@@ -3,7 +3,7 @@
 use base::{Duration, Instant, NodeId, Token};
 use io_api::{Part, RemoteErrorKind, SocketId};
 use shard_messages::{FetchDelay, FetchParams, Fetched, Follower, Message, Readiness, SentOffsets};
-use shard_messages::{SessionFetch, SessionPartition, SessionSlot};
+use shard_messages::{ReadCause, SessionFetch, SessionPartition, SessionSlot};
 use telemetry::TieringReport;
 use tiering::{Change, SegmentState};
 
@@ -27,7 +27,7 @@ fn in_session(FetchParams { partitions, mode, .. }: FetchParams) -> Request {
         session: 1,
         changes: vec![(SessionSlot(0), Some(partition))],
         mode,
-        is_reread: false,
+        cause: ReadCause::Arrival,
         bytes_min: 1,
         is_shared: false,
         stays_open: false,

@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, NodeId};
 use shard_messages::{
-    FetchMode, FetchPartition, Follower, SentOffsets, SessionFetch, SessionPartition,
+    FetchMode, FetchPartition, Follower, ReadCause, SentOffsets, SessionFetch, SessionPartition,
     SessionReport, SessionSlot,
 };
 
@@ -60,7 +60,7 @@ impl Fixture {
             session: SESSION,
             changes: changes.collect(),
             mode: FetchMode { follower: Some(follower), ..params.mode },
-            is_reread: false,
+            cause: ReadCause::Arrival,
             bytes_min: 1,
             is_shared: false,
             stays_open: false,

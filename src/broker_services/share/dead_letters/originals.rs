@@ -12,7 +12,7 @@ use io_api::{FileEffect, FileSlice, Part, Tunable};
 use protocol::ErrorCode;
 use records::{Batches, RecordReader};
 use shard_messages::{
-    FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, ReplyReceiver, Request,
+    FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, ReadCause, ReplyReceiver, Request,
 };
 use share_state::ShareKey;
 
@@ -198,8 +198,12 @@ impl Originals {
             // The records are committed, so they are the same after a change of leader.
             source: FetchSource::AnyReplica,
         };
-        let params =
-            FetchParams { partitions: vec![partition], mode, is_reread: false, delay: None };
+        let params = FetchParams {
+            partitions: vec![partition],
+            mode,
+            cause: ReadCause::Arrival,
+            delay: None,
+        };
         cx.request(owner, read_id(task), Request::Fetch(params));
         Seek::Reading
     }

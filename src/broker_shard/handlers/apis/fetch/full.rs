@@ -5,10 +5,11 @@ use broker_codecs::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
-use shard_messages::{FetchDelay, FetchMode, FetchParams, FetchSource, Fetched, Readiness};
+use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched, ReadCause, Readiness};
 
+use super::caller::is_plausible;
 use super::response::{self, apply_max_bytes};
-use super::{authorize, is_plausible, locate, repetition};
+use super::{authorize, locate, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
 use crate::handlers::pending_fetch::Wait;
@@ -38,7 +39,8 @@ struct FullFetch {
     by_owner: Vec<(ShardId, usize)>,
     mode: FetchMode,
     wait: Wait,
-    is_reread: bool,
+    /// The cause for an owner that has not seen the request.
+    cause: ReadCause,
     /// Whether a partition has changed its owner. Updates may then list other partitions.
     is_rerouted: bool,
     /// Owners whose reply is outstanding.
@@ -54,6 +56,7 @@ pub(super) fn start(
     partitions: &[(FetchKey, FetchPosition)],
     mode: FetchMode,
     wait: Wait,
+    cause: ReadCause,
 ) {
     let mut entries = Vec::with_capacity(partitions.len());
     for run in partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
@@ -73,12 +76,12 @@ pub(super) fn start(
         entries,
         mode,
         wait,
-        is_reread: false,
+        cause,
         is_rerouted: false,
         awaited,
         updated,
     };
-    Box::new(fetch).send(exchange, |_| true);
+    Box::new(fetch).send(exchange, cause, |_| true);
 }
 
 /// Authorizes a consumer first, as [`locate`] does.
@@ -139,7 +142,7 @@ impl Continuation for FullFetch {
         self.wait.bytes_min = 0;
         // Read again, because owners send no update for less than `min_bytes` or for new offsets.
         if self.awaited.is_empty() {
-            return self.send(exchange, |_| true);
+            return self.send(exchange, ReadCause::Reread, |_| true);
         }
         self.complete_or_wait(exchange);
     }
@@ -150,12 +153,12 @@ impl FullFetch {
     fn send(
         mut self: Box<Self>,
         exchange: &mut Exchange<'_>,
+        cause: ReadCause,
         is_selected: impl Fn(ShardId) -> bool,
     ) {
         let owner = |part: Option<&(ShardId, usize)>| part.map(|(owner, _)| *owner);
         let is_shared = owner(self.by_owner.first()) != owner(self.by_owner.last());
         let Wait { bytes_min, until } = self.wait;
-        let is_reread = std::mem::replace(&mut self.is_reread, true);
         let connection = (bytes_min > 0).then(|| exchange.request().socket);
         let delay = connection.map(|connection| FetchDelay {
             request: exchange.id(),
@@ -172,7 +175,7 @@ impl FullFetch {
                 position.of(route.expect("it has an owner").0)
             }));
             self.awaited.push(owner);
-            let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, delay };
+            let params = FetchParams { partitions, mode: self.mode.clone(), cause, delay };
             exchange.send::<Self>(owner, params);
         }
         if self.awaited.is_empty() {
@@ -199,7 +202,9 @@ impl FullFetch {
         if readiness == Readiness::IMMEDIATE
             && let owners @ [_, ..] = &self.follow_moves(exchange)[..]
         {
-            return self.send(exchange, |owner| owners.contains(&owner));
+            // The new owners have not seen a follower's position yet.
+            let cause = self.cause;
+            return self.send(exchange, cause, |owner| owners.contains(&owner));
         }
         if readiness.reaches(self.wait.bytes_min) {
             return self.finish(exchange);
@@ -209,7 +214,7 @@ impl FullFetch {
             return exchange.wait(self);
         }
         let updated = self.updated.clone();
-        self.send(exchange, |owner| updated.contains(&owner));
+        self.send(exchange, ReadCause::Reread, |owner| updated.contains(&owner));
     }
 
     /// Finds the partitions that have moved to other shards, and returns those shards.
@@ -226,8 +231,7 @@ impl FullFetch {
             {
                 entry.route = route;
                 owners.push(owner);
-                // The new owner has not seen a follower's position yet.
-                (self.is_rerouted, self.is_reread, self.wait.bytes_min) = (true, false, 0);
+                (self.is_rerouted, self.wait.bytes_min) = (true, 0);
             }
         }
         if !owners.is_empty() {
@@ -237,8 +241,7 @@ impl FullFetch {
     }
 
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        let is_consumer = self.mode.follower.is_none() && self.mode.source != FetchSource::Repair;
-        if is_consumer && !exchange.admit_fetch() {
+        if self.mode.is_consumer() && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
         }
         let results = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());

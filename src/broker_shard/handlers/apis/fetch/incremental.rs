@@ -4,7 +4,7 @@ use base::{Duration, ShardId};
 use broker_codecs::FetchKey;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::typed::SessionReply;
-use shard_messages::{FetchMode, Fetched, Readiness, SessionFetch, SessionSlot};
+use shard_messages::{FetchMode, Fetched, ReadCause, Readiness, SessionFetch, SessionSlot};
 
 use super::response::{self, apply_max_bytes};
 use super::{implicit, locate, locate_as};
@@ -24,6 +24,7 @@ pub(super) fn start(
     mut delivery: Delivery,
     mode: FetchMode,
     wait: Wait,
+    cause: ReadCause,
 ) {
     let received = delivery.stream().map(|it| it.received);
     let authority =
@@ -48,6 +49,7 @@ pub(super) fn start(
     }
     fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
     (fetch.session, fetch.delivery, fetch.mode, fetch.wait) = (id, delivery, mode, wait);
+    fetch.cause = cause;
     if received.is_some() {
         exchange.set_open_ended();
     }
@@ -58,7 +60,7 @@ pub(super) fn start(
     let (now, interval) =
         (exchange.cx.now.mono, notification_interval(exchange, &fetch.mode, wait));
     fetch.owners.set(current(exchange, id).owners_due(now, interval), Awaited);
-    fetch.send(exchange, false);
+    fetch.send(exchange, cause);
 }
 
 /// For how long requests may skip a quiet owner.
@@ -145,7 +147,7 @@ impl Continuation for IncrementalFetch {
             Ok(session) => self.owners.set(session.busy_owners(), Awaited),
             Err(error) => return self.fail(exchange, error),
         }
-        self.send(exchange, true);
+        self.send(exchange, ReadCause::Reread);
     }
 
     fn on_superseded(self: Box<Self>, caches: &mut Caches) {
@@ -200,7 +202,7 @@ impl IncrementalFetch {
             session: self.session,
             changes,
             mode: self.mode.clone(),
-            is_reread: false,
+            cause: self.cause,
             bytes_min: self.wait.bytes_min,
             is_shared: false,
             stays_open: self.delivery.stays_open(),
@@ -210,13 +212,13 @@ impl IncrementalFetch {
 
     /// Sends a request to each awaited owner.
     #[inline(never)]
-    pub(super) fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
+    pub(super) fn send(self: Box<Self>, exchange: &mut Exchange<'_>, cause: ReadCause) {
         for owner in self.owners.awaited() {
             let spare = exchange.cx.mail.spares.session_changes.take();
             let session = current(exchange, self.session);
             let changes = session.take_changes(owner, spare);
             let is_shared = session.owners().len() > 1 || !self.rejected.is_empty();
-            let fetch = SessionFetch { is_reread, is_shared, ..self.request_for(changes) };
+            let fetch = SessionFetch { cause, is_shared, ..self.request_for(changes) };
             exchange.cx.mail.charge_work(exchange.cx.setup.shard, fetch.changes.len());
             exchange.send::<Self>(owner, fetch);
         }
@@ -248,10 +250,8 @@ impl IncrementalFetch {
         }
         if is_enough {
             if readiness == Readiness::IMMEDIATE && self.follow_moves(exchange) {
-                // Until the first response, no owner may have seen a follower's position. Later,
-                // repeating it would return a stopped follower to the ISR.
-                let is_reread = self.delivery.stream().is_some_and(|it| it.has_responded);
-                return self.send(exchange, is_reread);
+                let cause = self.cause;
+                return self.send(exchange, cause);
             }
             return self.finish(exchange);
         }
@@ -260,7 +260,7 @@ impl IncrementalFetch {
             return exchange.wait(self);
         }
         self.owners.await_updated();
-        self.send(exchange, true);
+        self.send(exchange, ReadCause::Reread);
     }
 
     /// Routes the partitions that have moved to other shards. Returns whether there are any.

@@ -1,6 +1,7 @@
 //! Fetch: the owners read their partitions, and the home shard applies `min_bytes` and `max_bytes`
 //! to the whole request. `docs/contributing/fetch.md` describes the modes.
 
+mod caller;
 mod full;
 mod implicit;
 mod incremental;
@@ -9,19 +10,18 @@ mod response;
 mod streaming;
 mod takeover;
 
-use std::sync::Arc;
-
 use acl::{Access, Operation, Resource};
-use base::{Duration, NodeId, PartitionIndex};
+use base::{Duration, PartitionIndex};
 use broker_codecs::{
     Fetch, FetchKey, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey,
 };
 use broker_replicas::context::Context;
 use broker_replicas::mail::LARGE_STEP_ITEMS;
-use network::{RequestError, Sender, descriptor};
+use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame};
-use shard_messages::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
+use shard_messages::{FetchMode, FetchSource, Fetched, ReadCause};
 
+use self::caller::{Caller, is_kafka_broker};
 use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
@@ -31,10 +31,6 @@ use crate::handlers::stages::next_stage;
 /// The first version with sessions and a top-level error (KIP-227).
 const SESSIONS_FIRST_VERSION: i16 = 7;
 
-/// The first version whose consumers may read from followers (KIP-392).
-const FOLLOWER_READS_FIRST_VERSION: i16 = 11;
-/// `replica_id` of a tool that reads any replica (`FetchRequest.DEBUGGING_CONSUMER_ID`).
-const DEBUGGING_CONSUMER: i32 = -2;
 /// `isolation_level` of a consumer that reads only committed records.
 const READ_COMMITTED: i8 = 1;
 
@@ -67,24 +63,26 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 
 fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
-    let follower = follower_of(exchange, request);
-    let is_replica = follower.is_some() && may_replicate(exchange);
-    let source = source_of(exchange, request, frame.version);
-    let is_exempt = is_replica || matches!(source, FetchSource::Repair);
-    let quota_bytes_max =
-        if is_exempt { u32::MAX } else { exchange.start_consumer_fetch(request.max_wait_ms) };
-    if !is_exempt {
-        exchange.count_rack(request.rack_id.as_deref());
-    }
-    if follower.is_some() && !is_replica {
+    let caller = Caller::of(exchange, request);
+    let quota_bytes_max = match caller {
+        Some(Caller::Follower(_) | Caller::StreamingFollower { .. } | Caller::Repair) => u32::MAX,
+        Some(Caller::Consumer) | None => {
+            let bytes_max = exchange.start_consumer_fetch(request.max_wait_ms);
+            exchange.count_rack(request.rack_id.as_deref());
+            bytes_max
+        }
+    };
+    let Some(caller) = caller else {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         return response::send(exchange, results, false);
-    }
-    if request.received.is_none() && follower.is_some_and(|it| is_kafka_broker(exchange, it)) {
+    };
+    if let Caller::Follower(follower) = caller
+        && request.received.is_none()
+        && is_kafka_broker(exchange, follower)
+    {
         exchange.cx.setup.budgets.kafka_followers.on_fetch(exchange.cx.now.mono);
     }
-    let streams = is_replica && exchange.cx.setup.config.simple.corelane_replica_streaming_enable;
-    let received = request.received.filter(|_| streams);
+    let received = caller.responses_received();
     let split = received
         .filter(|_| !request.forgotten.is_empty())
         .map(|_| streaming::split_forgotten(request));
@@ -99,30 +97,31 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     let mode = FetchMode {
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
         read_committed: request.isolation_level == READ_COMMITTED,
-        follower,
-        source,
+        follower: caller.follower(),
+        source: caller.source(exchange, request, frame.version),
     };
     let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     // A follower that streams adds a partition without waiting for a response.
-    if mode.follower.is_some() && epoch != FINAL_EPOCH && received.is_none() {
+    if matches!(caller, Caller::Follower(_)) && epoch != FINAL_EPOCH {
         until = exchange.caches.replica_polls.add(now, exchange.id(), until);
     }
     let bytes_min = u32::try_from(request.min_bytes).unwrap_or(0).min(mode.bytes_max.max(1));
     let wait = Wait { bytes_min: if until > now { bytes_min } else { 0 }, until };
+    let cause = ReadCause::Arrival;
     match opened {
         Ok(FetchContext::Incremental { id }) => {
             let session = exchange.caches.sessions.get(id).expect("the session was just opened");
             restarted.iter().for_each(|key| session.restart(key));
             let stream = received.map(|it| StreamedFetch::new(now, wait, it));
             let delivery = stream.map_or(Delivery::Incremental, Delivery::Streamed);
-            incremental::start(exchange, id, delivery, mode, wait);
+            incremental::start(exchange, id, delivery, mode, wait, cause);
         }
         Ok(FetchContext::Sessionless)
             if let Some((id, listed)) = open_implicit(exchange, &mode, request) =>
         {
-            incremental::start(exchange, id, Delivery::Implicit(listed), mode, wait);
+            incremental::start(exchange, id, Delivery::Implicit(listed), mode, wait, cause);
         }
-        Ok(context) => full::start(exchange, context, &request.partitions, mode, wait),
+        Ok(context) => full::start(exchange, context, &request.partitions, mode, wait, cause),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }
@@ -181,52 +180,6 @@ fn authorize(
         TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
     };
     access.check(Operation::Read, Resource::Topic, name)
-}
-
-/// The replica that sent the request, if any. Version 15 moved its id to `replica_state`.
-fn follower_of(exchange: &Exchange<'_>, request: &Fetch) -> Option<Follower> {
-    let (id, broker_epoch) = request.replica_state;
-    let node = NodeId(id.max(request.replica_id));
-    // It costs a round trip for each move of the high watermark, which only follower reads justify.
-    let awaits_high_watermark = exchange.cx.setup.config.selects_replicas_by_rack;
-    (node.0 >= 0).then_some(Follower { node, broker_epoch, awaits_high_watermark })
-}
-
-/// Whether a follower that claims no identity matches the registration of a broker.
-fn is_plausible(exchange: &Exchange<'_>, follower: Follower) -> bool {
-    let broker = exchange.cx.image.and_then(|image| image.broker(follower.node));
-    broker.is_some_and(|it| it.epoch == follower.broker_epoch)
-        && exchange.listener() == exchange.cx.setup.config.inter_broker_listener.0
-}
-
-/// A Fetch below version 15 has no broker epoch, so the registered one is assumed.
-fn is_kafka_broker(exchange: &Exchange<'_>, follower: Follower) -> bool {
-    let broker = exchange.cx.image.and_then(|image| image.broker(follower.node));
-    let assumed = broker.filter(|_| follower.broker_epoch < 0);
-    let broker_epoch = assumed.map_or(follower.broker_epoch, |it| it.epoch);
-    exchange.sender() == Sender::Client
-        && is_plausible(exchange, Follower { broker_epoch, ..follower })
-}
-
-/// Whether the sender may read every topic, as a follower or for a repair.
-fn may_replicate(exchange: &Exchange<'_>) -> bool {
-    !exchange.has_authorizer() || exchange.access().allows_cluster(Operation::ClusterAction)
-}
-
-fn source_of(exchange: &Exchange<'_>, request: &Fetch, version: i16) -> FetchSource {
-    let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
-    if is_old || follower_of(exchange, request).is_some() {
-        FetchSource::Leader
-    } else if request.replica_state.0 == DEBUGGING_CONSUMER && may_replicate(exchange) {
-        FetchSource::Repair
-    } else if let Some(rack) = &request.rack_id
-        && exchange.cx.setup.config.selects_replicas_by_rack
-    {
-        let (rack, listener) = (rack.clone(), exchange.listener().into());
-        FetchSource::Nearest(Arc::new(ClientLocation { rack, listener }))
-    } else {
-        FetchSource::AnyReplica
-    }
 }
 
 fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse {

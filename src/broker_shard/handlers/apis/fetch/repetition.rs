@@ -1,7 +1,7 @@
 //! Which requests without a session an implicit one can serve (decision 0069).
 
 use io_api::Tunable;
-use shard_messages::{FetchMode, FetchSource, Fetched, Readiness};
+use shard_messages::{FetchMode, Fetched, Readiness};
 
 use crate::handlers::exchange::Exchange;
 
@@ -13,8 +13,7 @@ const PARTITIONS_MAX: usize = 8192;
 /// Whether a Fetch without a session and with this many partitions may use an implicit one.
 pub(super) fn applies(exchange: &Exchange<'_>, mode: &FetchMode, partitions: usize) -> bool {
     let partitions_min = PARTITIONS_MIN.count(exchange.cx.setup.tuning);
-    let is_consumer = mode.follower.is_none() && mode.source != FetchSource::Repair;
-    is_consumer && (partitions_min..=PARTITIONS_MAX).contains(&partitions)
+    mode.is_consumer() && (partitions_min..=PARTITIONS_MAX).contains(&partitions)
 }
 
 /// Whether these are records without an error, whose selection does not depend on their order.

@@ -3,7 +3,7 @@
 
 use base::{Instant, SortedSet};
 use broker_codecs::{Fetch, FetchKey, FetchResults};
-use shard_messages::Readiness;
+use shard_messages::{ReadCause, Readiness};
 
 use super::incremental::{Results, current, fail};
 use super::{locate_as, response};
@@ -26,15 +26,7 @@ pub(super) fn split_forgotten(request: &Fetch) -> (Vec<FetchKey>, Vec<FetchKey>)
 impl StreamedFetch {
     pub(super) fn new(now: Instant, Wait { bytes_min, until }: Wait, received: u32) -> Self {
         let (wait, stays_open) = (until.since(now), bytes_min > 0);
-        Self {
-            bytes_min,
-            wait,
-            received,
-            stays_open,
-            has_responded: false,
-            has_changes: false,
-            pause: Pause::None,
-        }
+        Self { bytes_min, wait, received, stays_open, has_changes: false, pause: Pause::None }
     }
 }
 
@@ -98,7 +90,7 @@ impl IncrementalFetch {
         }
         self.route_sent(exchange);
         self.owners.set(current(exchange, self.session).owners_to_reread(), OwnerState::Awaited);
-        self.send(exchange, true);
+        self.send(exchange, ReadCause::Reread);
     }
 
     /// Queues the new positions. Their owners must then be sent a request.
@@ -150,7 +142,7 @@ impl IncrementalFetch {
         }
         let stream = *self.stream();
         self.stream().pause = Pause::None;
-        self.stream().has_responded = true;
+        self.cause = ReadCause::Reread;
         self.wait = Wait { bytes_min: stream.bytes_min, until: exchange.cx.now.mono + stream.wait };
         exchange.set_timer(self.wait.until);
         if stream.has_changes && bytes >= COALESCED_BYTES {
