@@ -75,6 +75,9 @@ struct Arguments {
     /// Run the same clusters under loads and distances that must not cause a demotion.
     #[arg(long, group = "workload")]
     healthy: bool,
+    /// Run each schedule of several faults twice, with demotions and with reports only.
+    #[arg(long, group = "workload")]
+    paired: bool,
     /// With --damage, run only the seeds with these kinds [default: all].
     #[arg(long, value_delimiter = ',', requires = "damage", conflicts_with = "seed")]
     kind: Vec<Damage>,
@@ -120,6 +123,8 @@ impl Arguments {
             Some(Focus::Degraded)
         } else if self.healthy {
             Some(Focus::Healthy)
+        } else if self.paired {
+            Some(Focus::Paired)
         } else if self.tiering {
             Some(Focus::Tiering)
         } else {
@@ -289,6 +294,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Crowds) => " --crowds",
         Some(Focus::Degraded) => " --degraded",
         Some(Focus::Healthy) => " --healthy",
+        Some(Focus::Paired) => " --paired",
         Some(_) => " --cluster",
         None if arguments.compaction => " --compaction",
         None => "",

@@ -69,6 +69,8 @@ pub enum PlantedFault {
     ElectsWithoutEvidence,
     /// The controller only reports a sick broker.
     NeverDemotes,
+    /// Blocked probes take a healthy broker out of its ISRs if the controller acts.
+    ProbesCostReplica,
 }
 
 impl PlantedFault {

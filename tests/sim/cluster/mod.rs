@@ -51,6 +51,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         Focus::Damage => damage::run(options),
         Focus::Degraded => degraded::run(options),
         Focus::Healthy => degraded::run_healthy(options),
+        Focus::Paired => degraded::run_paired(options),
         Focus::Groups => groups::run(plan, options),
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::run(focus, options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
@@ -68,7 +69,7 @@ pub fn describe(focus: Focus, seed: u64) -> String {
         Focus::Storage | Focus::Journal | Focus::Tiering => storage::describe(focus, seed),
         Focus::Balance => balance::describe(seed),
         Focus::Damage => damage::describe(seed),
-        Focus::Degraded | Focus::Healthy => degraded::describe(focus, seed),
+        Focus::Degraded | Focus::Healthy | Focus::Paired => degraded::describe(focus, seed),
         Focus::Crowds => format!("{:?}", Plan::for_crowds(&Random::new(seed))),
         Focus::Restarts => format!("{:?}", Plan::for_restarts(&Random::new(seed))),
         _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),

@@ -70,6 +70,9 @@ pub enum Focus {
     /// The same clusters without a sick broker, so that any demotion is a failure.
     #[value(skip)]
     Healthy,
+    /// The same clusters with several faults, once with demotions and once with reports only.
+    #[value(skip)]
+    Paired,
 }
 
 impl Focus {

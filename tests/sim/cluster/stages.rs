@@ -3,6 +3,7 @@
 use base::{Duration, Random};
 use metadata::Image;
 use node::Message;
+use telemetry::QuorumReport;
 
 use crate::cluster::actors::Clients;
 use crate::cluster::checkers::resources::Resources;
@@ -35,6 +36,16 @@ impl<W: Workload<Message>> Runner<W> {
             let delay = Duration::from_millis(self.env.random.below(300));
             self.schedule_start(delay, node);
         }
+    }
+
+    /// The running node that a report names as the leader. Only every second node publishes any.
+    pub(crate) fn active_controller(&self) -> Option<usize> {
+        let world = &self.env.world;
+        let running = || (0..self.node_count()).filter(|node| world.is_running(*node));
+        let reports = running().flat_map(|node| world.reports(node));
+        let mut reports = reports.filter_map(|it| it.downcast::<QuorumReport>().ok());
+        let leader = reports.find_map(|it| it.raft.as_ref()?.leader)?;
+        running().find(|node| *node as i32 + 1 == leader.0)
     }
 
     /// Stops the brokers first, because a controlled shutdown needs the controllers.

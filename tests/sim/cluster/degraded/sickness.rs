@@ -12,8 +12,8 @@ use crate::fault::Fault;
 use crate::node::{PEER_PORT, PORT};
 use crate::violation::{Violation, ensure};
 
-const METADATA_DIRECTORY: &str = "/data/__cluster_metadata-0";
-const fn seconds(seconds: u64) -> Duration {
+pub(super) const METADATA_DIRECTORY: &str = "/data/__cluster_metadata-0";
+pub(super) const fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 /// Longer than any bound.
@@ -56,77 +56,85 @@ impl Sickness {
         let node = pick(&mut watch.rng, &watch.plan.brokers());
         watch.sick = vec![node];
         let is_voter = watch.plan.members[node].is_controller;
+        self.begin(watch, node, FAULT_TIME)?;
         let bound = match self {
-            Self::HostVanishes | Self::ZoneVanishes => {
-                if self == Self::ZoneVanishes {
-                    watch.sick = (node % ZONES..watch.plan.members.len()).step_by(ZONES).collect();
-                }
-                for node in watch.sick.clone() {
-                    watch.run.inject(Fault::Isolate(node, FAULT_TIME))?;
-                }
-                if is_voter || self == Self::ZoneVanishes { 7 } else { 5 }
-            }
-            Self::DiskHangs => {
-                delay_syncs(watch, node, watch.plan.last_directory(), FAULT_TIME)?;
-                if is_voter { 12 } else { 10 }
-            }
-            Self::ShardHangs => {
-                let shards = watch.plan.members[node].data_shards;
-                let core = watch.rng.below(shards.into()) as usize;
-                watch.world().block_core(node, core, FAULT_TIME);
-                10
-            }
+            Self::ZoneVanishes => 7,
+            Self::HostVanishes if is_voter => 7,
+            Self::HostVanishes | Self::LeadersCutOff | Self::ConnectionsGoSilent => 5,
+            Self::DiskHangs if is_voter => 12,
+            Self::DiskHangs | Self::ShardHangs | Self::FollowersCutOff => 10,
+            Self::ClientPortBlocked => 15,
             Self::StopWithHungShard => {
-                watch.world().block_core(node, 0, FAULT_TIME);
                 watch.run.begin_stop(node);
                 return watch.until(seconds(5), |run| run.exit(node).is_some());
             }
-            Self::FollowersCutOff | Self::ClientPortBlocked => {
-                let (port, bound) =
-                    if self == Self::FollowersCutOff { (PEER_PORT, 10) } else { (PORT, 15) };
-                watch.world().block_port(node, port, FAULT_TIME);
-                bound
-            }
-            Self::LeadersCutOff => {
-                for server in watch.plan.brokers() {
-                    let direction = Direction::Requests;
-                    let route = Route { client: node, server, port: PEER_PORT, direction };
-                    watch.run.inject(Fault::DelayRoute(route, FAULT_TIME))?;
-                }
-                5
-            }
-            Self::ConnectionsGoSilent => {
-                watch.world().silence_connections(node, PEER_PORT, FAULT_TIME);
-                5
-            }
-            Self::MetadataDiskHangs => return hang_metadata_disk(watch, node),
-            Self::SlowLink | Self::LossyLink | Self::SlowDisk => {
-                return self.slow_down(watch, node);
-            }
+            Self::MetadataDiskHangs => return prefer_without_metadata(watch, node),
+            Self::SlowLink | Self::LossyLink | Self::SlowDisk => return stay_slow(watch, node),
             Self::KeepsPausing => return keep_pausing(watch, node),
             Self::PlannedRestarts => return restart_in_turn(watch),
         };
         watch.pass(FAULT_TIME, seconds(bound))
     }
 
-    fn slow_down(self, watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
-        let delay = Duration::from_millis(500 + watch.rng.below(300));
+    /// Injects the fault. Those of links and disks last until they are cleared, and the others for
+    /// `time`. Pauses and restarts are left to the caller.
+    pub(super) fn begin(
+        self,
+        watch: &mut Watch<'_>,
+        node: usize,
+        time: Duration,
+    ) -> Result<(), Violation> {
         match self {
-            Self::SlowLink => {
-                watch.world().set_link(node, Link { distance: delay / 2, loss_percent: 0 });
+            Self::HostVanishes => watch.run.inject(Fault::Isolate(node, time))?,
+            Self::ZoneVanishes => {
+                watch.sick = (node % ZONES..watch.plan.members.len()).step_by(ZONES).collect();
+                for node in watch.sick.clone() {
+                    watch.run.inject(Fault::Isolate(node, time))?;
+                }
             }
-            Self::LossyLink => {
-                watch.world().set_link(node, Link { distance: Duration::ZERO, loss_percent: 25 });
+            Self::DiskHangs => delay_syncs(watch, node, watch.plan.last_directory(), time)?,
+            Self::MetadataDiskHangs => delay_syncs(watch, node, METADATA_DIRECTORY, time)?,
+            Self::ShardHangs => {
+                let shards = watch.plan.members[node].data_shards;
+                let core = watch.rng.below(shards.into()) as usize;
+                watch.world().block_core(node, core, time);
             }
-            _ => delay_syncs(watch, node, "/", delay)?,
+            Self::StopWithHungShard => watch.world().block_core(node, 0, time),
+            Self::FollowersCutOff => watch.world().block_port(node, PEER_PORT, time),
+            Self::ClientPortBlocked => watch.world().block_port(node, PORT, time),
+            Self::LeadersCutOff => {
+                for server in watch.plan.brokers() {
+                    let direction = Direction::Requests;
+                    let route = Route { client: node, server, port: PEER_PORT, direction };
+                    watch.run.inject(Fault::DelayRoute(route, time))?;
+                }
+            }
+            Self::ConnectionsGoSilent => watch.world().silence_connections(node, PEER_PORT, time),
+            Self::SlowLink | Self::LossyLink | Self::SlowDisk => self.slow_down(watch, node)?,
+            Self::KeepsPausing | Self::PlannedRestarts => {}
         }
-        watch.pass(GRACE, seconds(10))?;
-        // The simulated disks and cores of the healthy brokers can take a fifth of a second too.
-        ensure_unused(watch, node)?;
-        watch.pass(seconds(5), seconds(1))?;
-        watch.world().set_link(node, Link::default());
         Ok(())
     }
+
+    fn slow_down(self, watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
+        let delay = Duration::from_millis(500 + watch.rng.below(300));
+        let link = match self {
+            Self::SlowLink => Link { distance: delay / 2, loss_percent: 0 },
+            Self::LossyLink => Link { distance: Duration::ZERO, loss_percent: 25 },
+            _ => return delay_syncs(watch, node, "/", delay),
+        };
+        watch.world().set_link(node, link);
+        Ok(())
+    }
+}
+
+fn stay_slow(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
+    watch.pass(GRACE, seconds(10))?;
+    // The simulated disks and cores of the healthy brokers can take a fifth of a second too.
+    ensure_unused(watch, node)?;
+    watch.pass(seconds(5), seconds(1))?;
+    watch.world().set_link(node, Link::default());
+    Ok(())
 }
 
 fn delay_syncs(
@@ -140,7 +148,7 @@ fn delay_syncs(
 }
 
 /// The partitions that the workers write to.
-fn written<'a>(
+pub(super) fn written<'a>(
     watch: &Watch<'_>,
     image: &'a Image,
 ) -> impl Iterator<Item = &'a Partition> + use<'a> {
@@ -155,9 +163,8 @@ fn ensure_unused(watch: &Watch<'_>, node: usize) -> Result<(), Violation> {
     ensure(used.is_none(), || format!("a write waits for sick broker {id}: {used:?}"))
 }
 
-/// The broker is then made the preferred leader of its partitions, which it cannot learn.
-fn hang_metadata_disk(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
-    delay_syncs(watch, node, METADATA_DIRECTORY, FAULT_TIME)?;
+/// The broker is made the preferred leader of its partitions, which it cannot learn.
+fn prefer_without_metadata(watch: &mut Watch<'_>, node: usize) -> Result<(), Violation> {
     let (image, second) = (watch.run.env.image(), 2 + watch.rng.below(8));
     for (index, partition) in written(watch, &image).enumerate() {
         let mut replicas = [0, 1, 2].map(|it| partition.replicas[it].0 as usize - 1);

@@ -5,6 +5,7 @@ use metadata::{Image, Partition};
 use node::Message;
 use sim_driver::World;
 
+use super::operator::Operator;
 use crate::cluster::burst::{Burst, Mix};
 use crate::cluster::plan::Plan;
 use crate::cluster::stages::ClusterRun;
@@ -14,7 +15,7 @@ use crate::violation::{Violation, ensure};
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Watch<'a> {
-    pub(super) run: &'a mut ClusterRun<()>,
+    pub(super) run: &'a mut ClusterRun<Operator>,
     pub(super) plan: &'a Plan,
     pub(super) rng: Random,
     /// The nodes that may be found unhealthy.
@@ -22,12 +23,12 @@ pub(super) struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    pub(super) fn new(run: &'a mut ClusterRun<()>, plan: &'a Plan, rng: Random) -> Self {
+    pub(super) fn new(run: &'a mut ClusterRun<Operator>, plan: &'a Plan, rng: Random) -> Self {
         Self { run, plan, rng, sick: Vec::new() }
     }
 
     /// The topics are created once all brokers run, so that each partition spans the zones.
-    pub(super) fn start(&mut self, set_up: fn(&mut Watch<'_>)) -> Result<(), Violation> {
+    pub(super) fn start(&mut self, set_up: impl FnOnce(&mut Watch<'_>)) -> Result<(), Violation> {
         self.run.start_nodes(self.plan);
         set_up(self);
         let brokers = self.plan.brokers().len();
@@ -67,7 +68,7 @@ impl<'a> Watch<'a> {
     pub(super) fn until(
         &mut self,
         bound: Duration,
-        is_done: impl Fn(&ClusterRun<()>) -> bool,
+        is_done: impl Fn(&ClusterRun<Operator>) -> bool,
     ) -> Result<(), Violation> {
         let start = self.run.now();
         while !is_done(self.run) {

@@ -59,7 +59,11 @@ impl Plan {
 
     /// Whether it is a plan of [`Self::for_demotions`].
     pub(crate) fn has_zones(&self) -> bool {
-        matches!(self.focus, Focus::Degraded | Focus::Healthy)
+        matches!(self.focus, Focus::Degraded | Focus::Healthy | Focus::Paired)
+    }
+
+    pub(crate) fn use_two_directories(&mut self) {
+        self.directories = &[FIRST_DIRECTORY, SECOND_DIRECTORY];
     }
 
     pub(crate) fn last_directory(&self) -> &'static str {

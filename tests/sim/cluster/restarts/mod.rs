@@ -5,7 +5,6 @@ mod requester;
 
 use base::{Duration, Instant, Random};
 use sim_driver::Crash;
-use telemetry::QuorumReport;
 
 use self::requester::Requester;
 use crate::cluster::actors::Clients;
@@ -93,7 +92,7 @@ impl Script<'_> {
 
     /// A node that is killed loses its permission, so one that has it is only isolated.
     fn fail_controller(&mut self) -> Result<(), Violation> {
-        let Some(node) = self.active_controller() else { return Ok(()) };
+        let Some(node) = self.run.active_controller() else { return Ok(()) };
         let (now, down) = (self.run.now(), Duration::from_millis(500 + self.rng.below(4_000)));
         let may_crash = matches!(self.ledger().turns[node], Turn::Waiting | Turn::Done);
         self.run.inject(match may_crash && self.rng.chance(60) {
@@ -104,16 +103,6 @@ impl Script<'_> {
         self.failovers -= 1;
         self.next_failover = self.within_ms(8_000) + down;
         Ok(())
-    }
-
-    /// Only every second node publishes reports.
-    fn active_controller(&self) -> Option<usize> {
-        let world = &self.run.env.world;
-        let running = || (0..self.plan.members.len()).filter(|node| world.is_running(*node));
-        let reports = running().flat_map(|node| world.reports(node));
-        let mut reports = reports.filter_map(|it| it.downcast::<QuorumReport>().ok());
-        let leader = reports.find_map(|it| it.raft.as_ref()?.leader)?;
-        running().find(|node| *node as i32 + 1 == leader.0)
     }
 
     fn within_ms(&mut self, ms: u64) -> Instant {
