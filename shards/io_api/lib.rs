@@ -35,7 +35,7 @@ pub use remote::{
     RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
     RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX, UploadCheck,
 };
-pub use schedule::{ColdReads, DiskLimits, DiskSample, IoRates, IoSample};
+pub use schedule::{ColdReads, DiskLimits, DiskSample, DiskStall, IoRates, IoSample};
 pub use short_reads::{ExpectedRead, ListedSizes, ReadRetries};
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
 pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};

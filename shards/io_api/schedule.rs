@@ -37,6 +37,19 @@ pub struct DiskSample {
     pub read_bytes: u64,
     /// The bytes of discarded files that are not freed yet.
     pub pending_removal_bytes: u64,
+    /// The operations of this core that do not complete. The other fields are for the whole node.
+    pub stall: DiskStall,
+}
+
+/// For how long a core's operations have waited for a disk, while no core has completed one of the
+/// same kind. The warning about a stalled disk and the flight recorder use the same waits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskStall {
+    /// Reads, advice and queries for the free space.
+    pub reads: Duration,
+    /// Everything else that requests wait for. Any sync or write-back that completes ends it too,
+    /// because the disk is then busy and not stuck.
+    pub writes: Duration,
 }
 
 /// A core's sends from the disk since the previous sample.

@@ -230,6 +230,9 @@ impl<M: Send + 'static> Core<M> {
         let sample = &mut self.io_sample;
         sample.disks.clear();
         sample.disks.extend(self.disks.samples());
+        for (index, disk) in sample.disks.iter_mut().enumerate() {
+            disk.stall = self.files.stall(index, now);
+        }
         sample.cold_reads = self.network.cold_reads.take_sample();
         sample.oldest_upload = self.remote.oldest_upload();
         sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::{Duration, Instant, SortedMap};
+use io_api::DiskStall;
 
 use crate::context::MachineId;
 
@@ -205,6 +206,22 @@ impl<T> DiskQueues<T> {
             .filter(move |(waited, _)| *waited >= limit)
     }
 
+    /// The longest waits of [`Self::stuck`] for one disk.
+    pub(crate) fn stall(&self, disk: usize, now: Instant) -> DiskStall {
+        let (disk, mut stall) = (Some(disk), DiskStall::default());
+        let [synced_at, written_back_at] =
+            [QueueKind::Syncs, QueueKind::WriteBacks].map(|kind| self.progress.at(disk, kind));
+        let unflushed = now.since(synced_at.max(written_back_at));
+        for (waited, key) in self.stuck(Duration::ZERO, now).filter(|(_, key)| key.disk == disk) {
+            match key.kind {
+                QueueKind::Reads => stall.reads = stall.reads.max(waited),
+                QueueKind::Removals | QueueKind::Reclaims | QueueKind::Closes => {}
+                _ => stall.writes = stall.writes.max(waited.min(unflushed)),
+            }
+        }
+        stall
+    }
+
     fn index_of(&self, disk: Option<usize>) -> usize {
         disk.unwrap_or(self.disks.len())
     }
@@ -258,6 +275,18 @@ mod tests {
         let next = [(); 3].map(|()| queues.complete(stalled, NOW));
         assert_eq!(next, [Some(SYNCS_MAX), Some(SYNCS_MAX + 1), None]);
         assert_eq!([6, 7].map(|id| queues.admit(stalled, id, NOW)), [Some(6), None]);
+    }
+
+    #[test]
+    fn a_write_back_that_completes_ends_the_stall_of_a_sync_but_not_that_of_a_read() {
+        let (ms, mut queues) = (Duration::from_millis, queues_of(&["/a", "/b"]));
+        let [read, sync, write_back] = [QueueKind::Reads, QueueKind::Syncs, QueueKind::WriteBacks]
+            .map(|kind| queues.queue_of(0, Path::new("/b/t"), kind));
+        assert!([read, sync, write_back].iter().all(|it| queues.admit(*it, (), NOW).is_some()));
+        assert_eq!(queues.stall(1, NOW + ms(700)), DiskStall { reads: ms(700), writes: ms(700) });
+        queues.complete(write_back, NOW + ms(800));
+        assert_eq!(queues.stall(1, NOW + ms(900)), DiskStall { reads: ms(900), writes: ms(100) });
+        assert_eq!(queues.stall(0, NOW + ms(900)), DiskStall::default());
     }
 
     #[test]

@@ -560,6 +560,10 @@ impl Files {
         self.workers.end_of_turn();
     }
 
+    pub(crate) fn stall(&self, disk: usize, now: Instant) -> io_api::DiskStall {
+        self.workers.queues.stall(disk, now)
+    }
+
     fn check_disks(&mut self, now: Instant) {
         self.check_at = now + CHECK_INTERVAL;
         for (waited, queue) in self.workers.queues.stuck(self.slow_disk, now) {

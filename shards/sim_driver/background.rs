@@ -5,18 +5,22 @@
 //! page cache, so all file reads for sends count as cold, and none is postponed.
 
 use base::{Duration, Instant};
-use io_api::{ColdReads, DiskSample, IoRates, IoSample, RemoteOperation, Space};
+use io_api::{ColdReads, DiskSample, DiskStall, IoRates, IoSample, RemoteOperation, Space};
 
 /// The longest time that a rate may need for the pending removals.
 const REMOVAL_SECONDS_MAX: u64 = 30;
+/// The log directories for which a sample has figures.
+const DIRECTORIES: usize = 4;
 
-/// The node has one disk, which is reported as its first log directory.
+/// The node has one disk, which is reported as its first log directory. All of them report a stall.
 #[derive(Debug, Default)]
 pub(crate) struct Background {
     pub(crate) pending_removal_bytes: u64,
     pub(crate) read_bytes: u64,
     /// The age of each running copy's segment, and the end of the copy.
     uploads: Vec<(Duration, Instant)>,
+    /// When each pending sync, write and write-back began, and when it will complete.
+    delays: Vec<(Instant, Instant)>,
     rates: IoRates,
     sampled_at: Instant,
 }
@@ -31,13 +35,23 @@ impl Background {
             (self.pending_removal_bytes, std::mem::take(&mut self.read_bytes));
         // Memory is short in every other second, and the CPUs are saturated in every third.
         let second = now.since(Instant::ZERO).as_secs();
+        self.delays.retain(|(_, end)| now < *end);
+        let writes = self.delays.first().map_or(Duration::ZERO, |(start, _)| now.since(*start));
+        let stall = DiskStall { writes, reads: Duration::ZERO };
+        let mut disks = vec![DiskSample { stall, ..DiskSample::default() }; DIRECTORIES];
+        disks[0].pending_removal_bytes = pending_removal_bytes;
         IoSample {
-            disks: vec![DiskSample { pending_removal_bytes, ..DiskSample::default() }],
+            disks,
             cold_reads: (bytes > 0).then_some(ColdReads { bytes, turn_delay }),
             oldest_upload: self.uploads.iter().map(|(age, _)| *age).max(),
             memory: Some(Space { total_bytes: 100, usable_bytes: second % 2 * 100 }),
             is_cpu_saturated: second % 3 == 2,
         }
+    }
+
+    /// An operation that stores records begins now, and completes at `end`.
+    pub(crate) fn add_delay(&mut self, now: Instant, end: Instant) {
+        self.delays.push((now, end));
     }
 
     pub(crate) fn set_rates(&mut self, rates: &IoRates) {

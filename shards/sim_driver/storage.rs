@@ -215,6 +215,7 @@ impl Storage {
             }
             FileEffect::WriteBack { ref file, .. } => {
                 let at = self.sync_delay(&file.path()).after(now, &mut self.random);
+                self.background.add_delay(now, at);
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Allocate { ref file, .. } | FileEffect::Truncate { ref file, .. } => {
@@ -359,6 +360,7 @@ impl Storage {
             self.file_busy_until.retain(|_, (_, until)| *until >= now);
         }
         let at = delay.after(now, &mut self.random).max(self.busy_until(file));
+        self.background.add_delay(now, at);
         self.file_busy_until.insert(file.identity(), (file.downgrade(), at));
         at
     }
@@ -604,6 +606,7 @@ impl Storage {
                 let sync = self.syncs;
                 self.disk.content(open.inode).begin_sync(sync);
                 let at = self.sync_delay(&file.path()).after(now, &mut self.random);
+                self.background.add_delay(now, at);
                 let action = Action::CompleteSync { token, file: open, path: file.path(), sync };
                 self.steps.push(at, Step { shard, action });
             }

@@ -71,6 +71,7 @@ impl Fixture {
                 is_obsolete: false,
                 expiry: Default::default(),
                 is_electing: false,
+                displaced: Arc::default(),
                 image: Arc::default(),
                 authorizer: Default::default(),
                 placement: Placement::new(2),

@@ -49,11 +49,13 @@ pub enum Channel {
     OutOfRange,
     /// Fetches for damaged logs, and reports of damage to leaders.
     Repair,
+    /// Tests of a broker that is demoted because its followers could not reach it.
+    Retest,
 }
 
 impl Channel {
     /// In the order of their discriminants.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Fetcher,
         Self::CatchUp,
         Self::Markers,
@@ -68,6 +70,7 @@ impl Channel {
         Self::Rebuild,
         Self::OutOfRange,
         Self::Repair,
+        Self::Retest,
     ];
 
     fn is_fetcher(self) -> bool {
@@ -86,7 +89,8 @@ impl Channel {
             | Self::RemoteMetadataReads
             | Self::Rebuild
             | Self::OutOfRange
-            | Self::Repair => 1,
+            | Self::Repair
+            | Self::Retest => 1,
             Self::Markers | Self::Verification | Self::DeadLetters | Self::RemoteMetadataWrites => {
                 4
             }
@@ -109,7 +113,8 @@ impl Channel {
             | Self::LogStarts
             | Self::Rebuild
             | Self::OutOfRange
-            | Self::Repair => format!("broker-{node}-fetcher").into(),
+            | Self::Repair
+            | Self::Retest => format!("broker-{node}-fetcher").into(),
             Self::Markers | Self::Verification | Self::Handover => {
                 format!("broker-{node}-txn").into()
             }

@@ -1,11 +1,11 @@
 //! Replication throttles (KIP-73): how fast replicas outside the ISR catch up.
 //!
 //! A rate applies to the node, so its shards share it. Traffic of in-sync replicas is neither
-//! delayed nor counted. Nor is that of a demoted replica, which Kafka would have kept in sync.
+//! delayed nor counted. Nor is that of a replica which only a demotion has taken out of the ISR.
 
 use base::{Instant, Map, NodeId, Offset, SharedRate, SortedSet, TopicId};
 use metadata::{Image, Partition, Resource, ResourceType, Topic};
-use shard_messages::{PartitionKey, Placement, Published};
+use shard_messages::{PartitionKey, Published};
 
 use crate::setup::Setup;
 
@@ -52,13 +52,14 @@ pub struct Quota {
     bytes_per_second: Option<u64>,
     /// The shard's throttled partitions that have a replica to catch up.
     partitions: SortedSet<PartitionKey>,
-    /// Their demoted replicas.
+    /// Their [displaced](Published::displaced) replicas.
     exempt: SortedSet<(PartitionKey, NodeId)>,
 }
 
 impl Quota {
     /// The quota of a shard according to the metadata. It has no partitions if no rate is set.
-    pub fn of(side: Side, image: &Image, placement: &Placement, setup: &Setup) -> Self {
+    pub fn of(side: Side, view: &Published, setup: &Setup) -> Self {
+        let image = &*view.image;
         let rate = match side {
             Side::Leader => setup.budgets.leader_throttle.clone(),
             Side::Follower => setup.budgets.follower_throttle.clone(),
@@ -68,7 +69,7 @@ impl Quota {
         let configured = bytes_per_second.iter().flat_map(|_| image.all_configs().iter());
         let listed = configured.filter(|(_, configs)| configs.contains_key(side.keys().1));
         for topic in listed.filter_map(|(resource, _)| topic_of(image, resource)) {
-            quota.add(side, topic, image, placement, setup);
+            quota.add(side, topic, view, setup);
         }
         quota
     }
@@ -82,10 +83,9 @@ impl Quota {
         new: &Published,
         setup: &Setup,
     ) -> bool {
-        let Published { image, placement, .. } = new;
         let Some(topics) = old.and_then(|old| self.outdated_topics(side, old, new, setup.node))
         else {
-            *self = Self::of(side, image, placement, setup);
+            *self = Self::of(side, new, setup);
             return true;
         };
         if topics.is_empty() {
@@ -93,8 +93,8 @@ impl Quota {
         }
         self.partitions.retain(|key| !topics.contains(&key.topic));
         self.exempt.retain(|(key, _)| !topics.contains(&key.topic));
-        for topic in topics.iter().filter_map(|id| image.topic(*id)) {
-            self.add(side, topic, image, placement, setup);
+        for topic in topics.iter().filter_map(|id| new.image.topic(*id)) {
+            self.add(side, topic, new, setup);
         }
         true
     }
@@ -109,7 +109,7 @@ impl Quota {
     ) -> Option<SortedSet<TopicId>> {
         let image = &*new.image;
         if side.bytes_per_second(node, image) != self.bytes_per_second
-            || !image.demotions().eq(old.image.demotions())
+            || new.displaced != old.displaced
         {
             return None;
         }
@@ -124,25 +124,16 @@ impl Quota {
         Some(topics)
     }
 
-    fn add(
-        &mut self,
-        side: Side,
-        topic: &Topic,
-        image: &Image,
-        placement: &Placement,
-        setup: &Setup,
-    ) {
+    fn add(&mut self, side: Side, topic: &Topic, view: &Published, setup: &Setup) {
+        let Published { image, placement, displaced, .. } = view;
         let (configs, node) = (image.configs_of(ResourceType::Topic, &topic.name), setup.node);
         let Some(list) = configs.and_then(|it| it.get(side.keys().1)) else { return };
         let is_listed = listed_for(node, list);
         for (index, partition) in topic.partitions.iter().filter(|(it, _)| is_listed(it.0)) {
             let key = PartitionKey { topic: topic.id, partition: *index };
             if side.has_traffic(node, partition) && placement.owner(key) == Some(setup.shard) {
-                let demoted = partition.replicas.iter().filter(|id| {
-                    image.replica_demotion(**id, partition).is_some()
-                        && !partition.adding_replicas.contains(id)
-                });
-                self.exempt.extend(demoted.map(|id| (key, *id)));
+                let replicas = partition.replicas.iter().map(|id| (key, *id));
+                self.exempt.extend(replicas.filter(|it| displaced.contains(it)));
                 if matches!(side, Side::Leader) || !self.exempt.contains(&(key, node)) {
                     self.partitions.insert(key);
                 }
@@ -244,7 +235,7 @@ mod tests {
         ConfigRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
         RemoveTopicRecord, TopicRecord,
     };
-    use shard_messages::ShardMove;
+    use shard_messages::{Placement, ShardMove};
 
     use super::*;
     use crate::fixture::Fixture;
@@ -318,14 +309,15 @@ mod tests {
 
     #[test]
     fn a_shard_throttles_its_own_partitions_that_have_a_replica_to_catch_up() {
-        let mut placement = Placement::new(3);
-        placement.place(KEY.topic, 4);
+        let mut view = Published { placement: Placement::new(3), ..Fixture::new("").view };
+        view.placement.place(KEY.topic, 4);
         let (in_sync, lagging) = ((2, true), (2, false));
         for (side, node) in [(Side::Leader, NodeId(1)), (Side::Follower, NodeId(2))] {
             let setup = Setup { node, shard: ShardId(0), ..Fixture::new("").setup };
             for (followers, count) in [([lagging, lagging, in_sync, in_sync], 1), ([lagging; 4], 2)]
             {
-                let quota = Quota::of(side, &image(side, &followers), &placement, &setup);
+                view.image = image(side, &followers).into();
+                let quota = Quota::of(side, &view, &setup);
                 assert_eq!((quota.bytes_per_second, quota.partitions.len()), (Some(600), count));
             }
         }
@@ -360,7 +352,7 @@ mod tests {
             change(&mut view);
             let visits = quota.outdated_topics(side, &old, &view, setup.node).map(|it| it.len());
             assert_eq!(quota.update(side, Some(&old), &view, &setup), visits != Some(0));
-            let full = Quota::of(side, &view.image, &view.placement, &setup);
+            let full = Quota::of(side, &view, &setup);
             assert_eq!((&quota.partitions, &quota.exempt), (&full.partitions, &full.exempt));
             (visits, quota.partitions.len(), quota.exempt.len())
         };
@@ -368,10 +360,8 @@ mod tests {
         let change = PartitionChangeRecord { topic_id, partition_id: 0, ..Default::default() };
         let isr = |isr| PartitionChangeRecord { isr: Some(isr), ..change.clone() };
         let to = |shard| ShardMove { key: KEY, source: ShardId(1 - shard), target: ShardId(shard) };
-        let demote = |it: &mut Published| {
-            let value = Some("-1,2:0:demoted:slow::60:late");
-            configure(it, 16, metadata::DEMOTIONS_RESOURCE, "metrics", value);
-        };
+        let demote =
+            |it: &mut Published| _ = Arc::make_mut(&mut it.displaced).insert((KEY, NodeId(2)));
         assert_eq!(step(&|it| it.placement.place(topic_id, 1)), (Some(1), 1, 0));
         assert_eq!(step(&|it| replay(it, protocol::NoOpRecord::default())), (Some(0), 1, 0));
         assert_eq!(step(&|it| configure(it, 2, "7", list, None)), (Some(1), 1, 0));

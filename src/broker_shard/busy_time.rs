@@ -10,8 +10,8 @@ use std::cmp::Reverse;
 
 use base::{Duration, Instant, Token};
 use broker_replicas::replicas::ReplicaManager;
-use network::{ConnectionWork, SATURATED};
-use recording::{Partition, ShardBusy};
+use network::{ConnectionWork, SHEDDING_LOAD};
+use recording::{Partition, SATURATED_PERCENT, ShardBusy};
 use shard_messages::BusyReport;
 use telemetry::{BusyPartition, ShardLoad};
 
@@ -44,14 +44,14 @@ impl BusyTime {
         };
         if now >= self.period.0 + PERIOD {
             let busy = since(std::mem::replace(&mut self.period, (now, total)));
-            self.is_saturated = busy >= SATURATED;
+            self.is_saturated = percent(busy) >= SATURATED_PERCENT;
             let was_busy = std::mem::replace(&mut self.was_busy, busy > IDLE_MAX);
             self.due = (was_busy || self.was_busy).then_some(busy);
         }
         since(std::mem::replace(&mut self.sample, (now, total))) * (1.0 - self.foreign_share)
     }
 
-    /// Whether the core had no idle time in the last period.
+    /// Whether the core reached [`SATURATED_PERCENT`] in the last period.
     pub(crate) fn is_saturated(&self) -> bool {
         self.is_saturated
     }
@@ -63,7 +63,6 @@ impl BusyTime {
 
     /// The period that was just attributed, for the flight recorder.
     pub(crate) fn recorded(&self, report: &BusyReport) -> ShardBusy {
-        let percent = |share: f32| (share * 100.0).round() as u8;
         let hottest = self.load.hottest.first().map(|BusyPartition { name, busy }| {
             (Partition::new(Some(&name.topic), name.partition), percent(*busy))
         });
@@ -106,7 +105,7 @@ impl BusyTime {
         self.load.hottest = hottest.collect();
         let movable = loads().filter(|(token, _)| !replicas.is_fixed(*token)).take(LISTED_MAX);
         // Parting a connection from its partition adds work, so only saturation justifies it.
-        connections.retain(|it| it.can_move && (!it.is_local || busy >= SATURATED));
+        connections.retain(|it| it.can_move && (!it.is_local || busy >= SHEDDING_LOAD));
         connections.sort_unstable_by_key(|it| (Reverse(it.work), it.connection));
         let connections = connections.iter().take(LISTED_MAX);
         BusyReport {
@@ -117,12 +116,25 @@ impl BusyTime {
     }
 }
 
+fn percent(share: f32) -> u8 {
+    (share * 100.0).round() as u8
+}
+
 #[cfg(test)]
 mod tests {
     use base::Random;
     use broker_replicas::fixture::Fixture;
 
     use super::*;
+
+    #[test]
+    fn a_shard_that_sheds_connections_is_not_saturated_yet() {
+        for (load, expected) in [(SHEDDING_LOAD, false), (0.79, false), (0.8, true)] {
+            let mut time = BusyTime::default();
+            time.sample(Instant::ZERO + PERIOD, PERIOD.mul_f32(load));
+            assert_eq!(time.is_saturated(), expected, "{load}");
+        }
+    }
 
     #[test]
     fn work_for_other_shards_is_not_load() {

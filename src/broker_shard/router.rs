@@ -242,6 +242,7 @@ impl Router {
         }
         if self.background.begin_visit(cx.now.mono) {
             self.log_starts.process_responses(cx, &mut self.client, &mut self.replicas);
+            self.checks.process_responses(&mut self.client);
             self.advance_repairs(cx);
             self.route_transaction_results(cx);
             self.route_share_results(cx);

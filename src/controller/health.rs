@@ -5,6 +5,7 @@
 //! | `evidence.rs` | the latest report of each broker |
 //! | `diagnosis.rs` | which brokers are silent, stuck or unreachable |
 //! | `slowness.rs` | which brokers have become slower than their peers |
+//! | `rules.rs` | which findings are only reported, and which signs prolong a demotion |
 //! | `verdicts.rs` | which brokers are demoted, and until when |
 //! | `enforcement.rs` | the changes of leaders and ISRs |
 
@@ -12,37 +13,53 @@ mod diagnosis;
 mod enforcement;
 mod evidence;
 mod finding;
+mod rules;
 mod slowness;
 #[cfg(test)]
 mod tests;
 mod verdicts;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, SortedMap, millis};
 use metadata::{
     Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord,
 };
-use protocol::health::{DemotionMode, HealthReport, OBSERVER_PAUSE, STALL_TIMEOUT};
+use protocol::health::{DemotionMode, HealthReport, STALL_TIMEOUT};
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use self::diagnosis::{Diagnoser, Threshold};
-use self::evidence::Evidence;
-use self::finding::{Finding, Findings};
+use self::evidence::{Evidence, LATENESS_MAX};
+use self::finding::{Doubt, Finding, Findings, severity};
+use self::rules::Circumstances;
 use self::slowness::Slowness;
 use self::verdicts::{Verdicts, demotions_max};
-use crate::{Params, stored_lists};
+use crate::{Params, Proposal, stored_lists};
 
 const JUDGEMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// How often all partitions are visited while a broker is demoted.
 const ENFORCEMENT_INTERVAL: Duration = Duration::from_millis(500);
 /// After a broker is unfenced, reports can describe the fault that has ended for this long.
 const UNFENCING_GRACE: Duration = Duration::from_millis(1_500);
-/// An outage is logged if the previous one ended this long ago.
-const OUTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Probes back off, so they notice the end of a general block at times that differ by this much.
+const PROBE_RECOVERY_TIME: Duration = STALL_TIMEOUT.saturating_mul(3);
 
 /// The dynamic configs of the cluster and of this node.
 type Overrides = [Option<Arc<Configs>>; 2];
+
+/// What one judgement has found.
+#[derive(Debug)]
+struct Diagnosis {
+    /// What is proven about each broker, with the preferred description first.
+    findings: SortedMap<NodeId, Vec<Finding>>,
+    /// The brokers that others have begun to wait for.
+    suspects: Findings,
+    /// The brokers whose acknowledgements have been late in the last seconds.
+    lagging: Findings,
+    /// Whether more brokers are lagging or slow than may be demoted.
+    are_many_late: bool,
+}
 
 /// The active controller's view of the brokers' health.
 #[derive(Debug)]
@@ -56,7 +73,7 @@ pub struct BrokerHealth {
     evidence: Evidence,
     slowness: Slowness,
     verdicts: Verdicts,
-    /// For the next judgement.
+    /// The brokers that have exited since the last judgement.
     exited: Findings,
     /// When too many brokers were last suspect at once. Only later waits count.
     outage_at: Option<Instant>,
@@ -104,7 +121,7 @@ impl BrokerHealth {
         let (broker, report) =
             (NodeId(request.broker_id), HealthReport::read(&request.unknown_tags));
         if let Some(report) = &report {
-            self.slowness.record(now, image, broker, report);
+            self.slowness.record(now, image, (broker, report), |id| self.verdicts.usual_time(id));
         }
         let is_understood = report.is_some();
         self.evidence.record(now, (broker, request.broker_epoch), report);
@@ -116,10 +133,21 @@ impl BrokerHealth {
     /// Fast fencing leaves an exited broker in the ISRs that cannot spare it. If a demotion has
     /// shortened those, this lets the demoted replicas take its place at once.
     pub fn on_exited(&mut self, broker: NodeId) {
-        if self.verdicts.iter().any(|it| it.is_enforced && it.broker != broker) {
+        if self.verdicts.iter().any(|it| it.is_enforced() && it.broker != broker) {
             let finding = Finding::new(Cause::Silent, "its process has exited".to_owned());
             self.exited.insert(broker, finding);
         }
+    }
+
+    /// Ends a broker's demotion at an operator's request. Until the fault has ended or worsened,
+    /// it is only reported. The response is whether the broker was found unhealthy.
+    pub fn lift(&mut self, image: &Image, broker: NodeId) -> Proposal<bool> {
+        let is_lifted = self.verdicts.lift(broker);
+        if is_lifted {
+            self.slowness.forget(broker);
+            tracing::info!(%broker, "an operator has lifted a demotion");
+        }
+        Proposal::new(self.changes(image), is_lifted)
     }
 
     /// When [`Self::poll`] is due.
@@ -166,60 +194,111 @@ impl BrokerHealth {
     }
 
     fn judge(&mut self, now: Instant, params: &Params, image: &Image) {
-        if now.since(std::mem::replace(&mut self.judged_at, now)) > OBSERVER_PAUSE {
-            self.outage_at = Some(now);
+        self.judged_at = now;
+        self.evidence.refresh(now, image);
+        let (mode, exited) = (self.mode(image), std::mem::take(&mut self.exited));
+        match mode {
+            DemotionMode::Off => {
+                self.slowness = Slowness::default();
+                return self.verdicts.clear();
+            }
+            DemotionMode::Report => self.verdicts.stop_enforcing(),
+            DemotionMode::Act => {}
         }
-        self.evidence.retain_registered(image);
-        let (mode, mut exited) = (self.mode(image), std::mem::take(&mut self.exited));
-        if mode == DemotionMode::Off {
-            self.slowness = Slowness::default();
-            return self.verdicts.clear();
-        }
-        let diagnoser = Diagnoser::new(now, params.node, image, &self.evidence);
-        let mut suspects = diagnoser.diagnose(Threshold::Suspicion);
-        // A firewall between the brokers can block all probes without affecting clients.
-        let closed = suspects.values().filter(|it| it.cause == Cause::Listener).count();
-        if closed > demotions_max(image) {
-            self.closed_at = Some(now);
-            suspects.retain(|_, it| it.cause != Cause::Listener);
-        }
-        if suspects.values().filter(|it| it.cause != Cause::Listener).count() > demotions_max(image)
-        {
-            log_outage(now, self.outage_at.replace(now), &suspects);
-        }
-        let since_outage = self.outage_at.map_or(Duration::MAX, |at| now.since(at));
-        let mut proven = diagnoser.diagnose(Threshold::Proof { since_outage });
-        // Probes back off, so they notice the end of such a block at different times.
-        if self.closed_at.is_some_and(|at| now.since(at) < 3 * STALL_TIMEOUT) {
-            proven.retain(|_, it| it.cause != Cause::Listener);
-        }
-        let is_excused = |id: &NodeId| self.evidence.is_excused(now, *id, self.silence_allowed);
-        self.slowness.retain(image, |id| !since_outage.is_zero() && !is_excused(&id));
-        let (lagging, slow) = self.slowness.diagnose(now, image);
-        let late = slow.len() + lagging.keys().filter(|id| !slow.contains_key(id)).count();
-        if late <= demotions_max(image) {
-            for (broker, finding) in slow {
-                proven.entry(broker).or_insert_with(|| finding);
+        let mut diagnosis = self.diagnose(now, params, image);
+        for (id, finding) in &exited {
+            if image.broker(*id).is_some_and(|it| it.is_active()) {
+                diagnosis.findings.insert(*id, vec![finding.clone()]);
             }
         }
+        self.release(now, image, mode, &diagnosis);
+        for (id, findings) in diagnosis.findings {
+            let circumstances = |cause| Circumstances {
+                only_reports: mode == DemotionMode::Report,
+                is_lifted: self.verdicts.is_lifted(id, cause),
+                is_silence_allowed: self.is_silence_allowed(now, id) && !exited.contains_key(&id),
+                are_probes_blocked: self.closed_at.is_some_and(|at| now < at + PROBE_RECOVERY_TIME),
+                are_many_late: diagnosis.are_many_late,
+                is_at_limit: !self.verdicts.has_room_for(image, id, cause),
+            };
+            let judged =
+                findings.into_iter().map(|it| (circumstances(it.cause).restraint(&it), it));
+            // The worst finding that allows an action, or else the worst of all.
+            let (restraint, finding) = judged
+                .min_by_key(|(restraint, it)| (restraint.is_some(), Reverse(severity(it.cause))))
+                .expect("a listed broker has a finding");
+            let broker = image.broker(id).expect("findings are about registered brokers");
+            if let Some(restraint) = self.verdicts.add(now, broker, finding, restraint) {
+                let reason = restraint.reason();
+                tracing::info!(broker = %id, reason, "an unhealthy broker is not demoted");
+            }
+        }
+    }
+
+    fn diagnose(&mut self, now: Instant, params: &Params, image: &Image) -> Diagnosis {
+        let limit = demotions_max(image);
+        let diagnoser = Diagnoser::new(now, params.node, image, &self.evidence);
+        let suspects = diagnoser.diagnose(Threshold::Suspicion);
+        if diagnoser.count_unreachable() > limit {
+            self.closed_at = Some(now);
+        }
+        // Replication does not wait for a client listener, nor for a leader that has handed over.
+        let delays_others = |id: NodeId, cause: Cause| {
+            cause != Cause::Listener
+                && !(cause == Cause::Followers && self.verdicts.is_enforced(id))
+        };
+        let is_outage =
+            suspects.iter().filter(|(id, it)| delays_others(**id, it.cause)).count() > limit;
+        if is_outage {
+            self.outage_at = Some(now);
+        }
+        let calm = [self.outage_at.map(|at| now.since(at)), self.evidence.since_pause(now)];
+        let since_outage = calm.into_iter().flatten().min().unwrap_or(Duration::MAX);
+        let proven = diagnoser.diagnose(Threshold::Proof { since_outage });
+        let mut reported = diagnoser.diagnose(Threshold::Report);
+        for finding in reported.values_mut() {
+            finding.doubt.get_or_insert(Doubt::Outage);
+        }
+        let is_explained =
+            |id| is_outage || self.evidence.is_excused(now, id, self.silence_allowed);
+        self.slowness.retain(image, is_explained);
+        let (lagging, slow) = self.slowness.diagnose(now, image);
+        let late = slow.len() + lagging.keys().filter(|id| !slow.contains_key(id)).count();
+
         let fenced = image.brokers().values().filter(|it| it.fenced);
         self.fenced_at.extend(fenced.map(|it| (it.id, now)));
         self.fenced_at.retain(|_, at| now.since(*at) < UNFENCING_GRACE);
-        proven.retain(|id, _| !is_excused(id) && !self.fenced_at.contains_key(id));
-        exited.retain(|id, _| image.broker(*id).is_some_and(|it| it.is_active()));
-        proven.extend(exited);
-        let is_responsive =
-            |id| !suspects.contains_key(&id) && self.evidence.fresh(now, id).is_some();
-        self.verdicts.recall(now, &proven, |id| mode == DemotionMode::Act && is_responsive(id));
-        let is_healthy = |id| is_responsive(id) && !lagging.contains_key(&id);
-        self.verdicts.update(now, image, mode, proven, is_healthy);
+        let mut findings = SortedMap::<NodeId, Vec<Finding>>::new();
+        for (id, finding) in [proven, slow, reported].into_iter().flatten() {
+            if !self.fenced_at.contains_key(&id) {
+                findings.entry(id).or_default().push(finding);
+            }
+        }
+        Diagnosis { findings, suspects, lagging, are_many_late: late > limit }
     }
-}
 
-fn log_outage(now: Instant, previous: Option<Instant>, suspects: &Findings) {
-    if previous.is_none_or(|at| now.since(at) > OUTAGE_LOG_INTERVAL) {
-        let brokers = Vec::from_iter(suspects.iter().map(|(id, it)| (id.0, it.cause.name())));
-        tracing::info!(?brokers, "too many brokers are waiting at once to demote any");
+    fn release(&mut self, now: Instant, image: &Image, mode: DemotionMode, diagnosis: &Diagnosis) {
+        let Diagnosis { findings, suspects, lagging, .. } = diagnosis;
+        let has_stopped = |it: &Finding| !it.cause.replicates() && it.doubt != Some(Doubt::NoHarm);
+        let is_new_loss = |(id, all): (&NodeId, &Vec<Finding>)| {
+            !self.verdicts.is_enforced(*id) && all.iter().any(has_stopped)
+        };
+        let needs_replicas = mode == DemotionMode::Act && findings.iter().any(is_new_loss);
+        self.verdicts.release(now, image, needs_replicas, |verdict| {
+            let id = &verdict.broker;
+            let mut signs = findings
+                .get(id)
+                .into_iter()
+                .flatten()
+                .chain(suspects.get(id))
+                .chain(lagging.get(id));
+            self.evidence.overdue(now, *id) >= LATENESS_MAX
+                || signs.any(|sign| rules::prolongs(sign, verdict))
+        });
+    }
+
+    fn is_silence_allowed(&self, now: Instant, broker: NodeId) -> bool {
+        self.evidence.is_excused(now, broker, self.silence_allowed)
     }
 }
 

@@ -355,7 +355,7 @@ impl<'a> PartitionChange<'a> {
             Election::Preferred => replicas
                 .clone()
                 .next()
-                .filter(|it| rank(it) < metadata::Rank::Impaired && !self.image.is_drained(*it)),
+                .filter(|it| rank(it) < metadata::Rank::Unreachable && !self.image.is_drained(*it)),
             Election::Successor(successor) => Some(successor),
             _ => None,
         };

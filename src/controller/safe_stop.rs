@@ -15,7 +15,7 @@ mod permissions;
 mod tests;
 
 use base::{Duration, Instant, NodeId, SortedMap, SortedSet, millis};
-use metadata::{Broker, Image, Partition, VersionedRecord};
+use metadata::{Broker, Image, Partition, Remedy, VersionedRecord};
 use protocol::ErrorCode;
 use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 
@@ -174,8 +174,9 @@ impl SafeStops {
         };
         let brokers = || view.image.brokers().keys().copied();
         let running = brokers().filter(|it| view.broker_heard_at(*it).is_some());
+        let is_demoted = |id| view.image.demotion(id).is_some_and(|it| it.remedy == Remedy::Demote);
         let as_broker = |id| match presence(id, view.broker_heard_at(id)) {
-            (_, Ok(())) if view.image.demotion(id).is_some() => (id, Err(Absence::Demoted)),
+            (_, Ok(())) if is_demoted(id) => (id, Err(Absence::Demoted)),
             other => other,
         };
         Survivors {

@@ -11,6 +11,7 @@ pub const DEMOTIONS_MAX: usize = 90;
 /// With more unhealthy directories, the whole broker is demoted.
 pub const DEMOTED_DIRECTORIES_MAX: usize = 2;
 const EVIDENCE_BYTES_MAX: usize = 200;
+const LISTENER_BYTES_MAX: usize = 64;
 
 /// The reason why a broker is unhealthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +42,35 @@ pub enum Rank {
     Healthy,
     /// An operator has demoted it.
     InMaintenance,
+    /// Clients may be unable to reach it. It stays in its ISRs.
+    Unreachable,
     /// It is unhealthy, but still replicates.
     Impaired,
     /// It is unhealthy, and does not.
     Stalled,
+}
+
+/// What the controller does about an unhealthy broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// It only names the broker.
+    Report,
+    /// It only names the broker, because an operator has lifted the demotion.
+    Lifted,
+    /// It moves the broker's leaders. Release 0.4.0 reads this as a report, and so its leaders
+    /// keep the broker in their ISRs too.
+    Drain,
+    /// It also removes the broker from the ISRs that can spare it.
+    Demote,
+}
+
+/// What a node that has not seen the fault begin must know to test whether it has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Retest {
+    /// How long the acknowledgements of a slow broker used to take.
+    UsualTime(Duration),
+    /// The name of the listener that other brokers used to reach.
+    Listener(String),
 }
 
 /// An unhealthy broker.
@@ -54,8 +80,8 @@ pub struct Demotion {
     pub broker: NodeId,
     /// The entry applies only to the process with this broker epoch.
     pub epoch: i64,
-    /// False if the controller only reports it.
-    pub is_enforced: bool,
+    /// What the controller does about it.
+    pub remedy: Remedy,
     /// The kind of fault.
     pub cause: Cause,
     /// The affected log directories. Without any, it is the whole broker.
@@ -64,6 +90,8 @@ pub struct Demotion {
     pub healthy_period: Duration,
     /// The measurements, as a clause.
     pub evidence: String,
+    /// Only some causes need one, and release 0.4.0 stores none.
+    pub retest: Option<Retest>,
 }
 
 impl Cause {
@@ -80,7 +108,23 @@ impl Cause {
 
     /// Whether such a broker still acknowledges records, so that it can replace another in an ISR.
     pub fn replicates(self) -> bool {
-        matches!(self, Self::Followers | Self::Listener | Self::Slow)
+        self.rank() < Rank::Stalled
+    }
+
+    /// The fitness of a replica with this fault.
+    pub fn rank(self) -> Rank {
+        match self {
+            Self::Listener => Rank::Unreachable,
+            Self::Followers | Self::Slow => Rank::Impaired,
+            Self::Silent | Self::Shard | Self::Disk | Self::Metadata | Self::Leaders => {
+                Rank::Stalled
+            }
+        }
+    }
+
+    /// The remedy that fits it.
+    pub fn remedy(self) -> Remedy {
+        if self.rank() < Rank::Impaired { Remedy::Drain } else { Remedy::Demote }
     }
 
     /// Its name in records, logs and metric labels.
@@ -89,7 +133,54 @@ impl Cause {
     }
 }
 
+impl Remedy {
+    const NAMES: [(Self, &str); 4] = [
+        (Self::Report, "reported"),
+        (Self::Lifted, "lifted"),
+        (Self::Drain, "drained"),
+        (Self::Demote, "demoted"),
+    ];
+}
+
+impl Retest {
+    /// It is an entry of its own, which release 0.4.0 skips.
+    fn encode(&self, broker: NodeId) -> String {
+        match self {
+            Self::UsualTime(time) => {
+                format!(",{broker}:usual:{}", u32::try_from(time.as_millis()).unwrap_or(u32::MAX))
+            }
+            Self::Listener(name) if name.len() > LISTENER_BYTES_MAX => String::new(),
+            Self::Listener(name) => format!(",{broker}:listener:{}", printable(name)),
+        }
+    }
+
+    pub(crate) fn parse(entry: &str) -> Option<(NodeId, Self)> {
+        let (broker, rest) = entry.split_once(':')?;
+        let retest = match rest.split_once(':')? {
+            ("usual", ms) => Self::UsualTime(Duration::from_millis(ms.parse::<u32>().ok()?.into())),
+            ("listener", name) => Self::Listener(name.to_owned()),
+            _ => return None,
+        };
+        Some((NodeId(broker.parse().ok()?), retest))
+    }
+}
+
 impl Demotion {
+    /// False if the controller only names the broker.
+    pub fn is_enforced(&self) -> bool {
+        matches!(self.remedy, Remedy::Drain | Remedy::Demote)
+    }
+
+    /// The fitness of the replicas that it covers, if it is enforced.
+    pub(crate) fn rank(&self) -> Rank {
+        match self.remedy {
+            // A controller of release 0.4.0 shrinks the ISRs for every cause, and a leader that
+            // disagreed would expand them again at once.
+            Remedy::Demote => self.cause.rank().max(Rank::Impaired),
+            Remedy::Report | Remedy::Lifted | Remedy::Drain => Rank::Unreachable,
+        }
+    }
+
     /// The stored list, which is empty without entries.
     pub fn encode_all<'a>(controller_epoch: i32, all: impl Iterator<Item = &'a Self>) -> String {
         let entries = String::from_iter(all.take(DEMOTIONS_MAX).map(Self::encode));
@@ -98,11 +189,12 @@ impl Demotion {
 
     fn encode(&self) -> String {
         let Self { broker, epoch, evidence, .. } = self;
-        let state = if self.is_enforced { "demoted" } else { "reported" };
+        let (_, state) = Remedy::NAMES[self.remedy as usize];
         let directories = Vec::from_iter(self.directories.iter().map(Uuid::to_string)).join("/");
         let (cause, seconds) = (self.cause.name(), self.healthy_period.as_secs());
         let evidence = printable(evidence);
-        format!(",{broker}:{epoch}:{state}:{cause}:{directories}:{seconds}:{evidence}")
+        let retest = self.retest.as_ref().map(|it| it.encode(*broker)).unwrap_or_default();
+        format!(",{broker}:{epoch}:{state}:{cause}:{directories}:{seconds}:{evidence}{retest}")
     }
 
     pub(crate) fn parse(entry: &str) -> Option<Self> {
@@ -111,21 +203,23 @@ impl Demotion {
             return None;
         };
         let directories = directories.split_terminator('/').take(DEMOTED_DIRECTORIES_MAX);
+        let remedy = Remedy::NAMES.iter().find(|(_, name)| *name == state);
         Some(Self {
             broker: NodeId(broker.parse().ok()?),
             epoch: epoch.parse().ok()?,
-            is_enforced: state == "demoted",
+            remedy: remedy.map_or(Remedy::Report, |(remedy, _)| *remedy),
             cause: Cause::NAMES.iter().find(|it| it.1 == cause)?.0,
             directories: directories.map(|it| it.parse().ok()).collect::<Option<_>>()?,
             healthy_period: Duration::from_secs(seconds.parse::<u16>().ok()?.into()),
             evidence: printable(evidence),
+            retest: None,
         })
     }
 }
 
 impl fmt::Display for Demotion {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = match (self.is_enforced, self.directories.is_empty()) {
+        let state = match (self.is_enforced(), self.directories.is_empty()) {
             (true, true) => "is demoted",
             (true, false) => "is partly demoted",
             (false, _) => "is unhealthy but not demoted",
@@ -165,16 +259,48 @@ mod tests {
     }
 
     #[test]
+    fn the_state_decides_whether_a_broker_leaves_its_isrs() {
+        for (state, rank) in [
+            ("demoted", Some(Rank::Impaired)),
+            ("drained", Some(Rank::Unreachable)),
+            ("lifted", None),
+            ("reported", None),
+        ] {
+            let stored = format!("2:17:{state}:listener::10:closed");
+            let it = Demotion::parse(&stored).unwrap();
+            assert_eq!(it.is_enforced().then(|| it.rank()), rank, "{state}");
+            assert_eq!(it.encode(), format!(",{stored}"));
+        }
+    }
+
+    #[test]
+    fn a_retest_matches_its_stored_text_which_is_no_demotion() {
+        for (stored, retest) in [
+            ("2:usual:100", Retest::UsualTime(Duration::from_millis(100))),
+            ("2:listener:A:B:C:D:E", Retest::Listener("A:B:C:D:E".into())),
+        ] {
+            assert_eq!(retest.encode(NodeId(2)), format!(",{stored}"));
+            assert_eq!(Retest::parse(stored), Some((NodeId(2), retest)));
+            assert_eq!(Demotion::parse(stored), None);
+        }
+    }
+
+    #[test]
     fn the_longest_list_fits_into_a_config_value() {
-        let it = Demotion {
+        let mut it = Demotion {
             broker: NodeId(i32::MAX),
             epoch: i64::MAX,
-            is_enforced: false,
+            remedy: Remedy::Report,
             cause: Cause::Followers,
             directories: vec![Uuid::ZERO; DEMOTED_DIRECTORIES_MAX],
             healthy_period: Duration::from_secs(u16::MAX.into()),
             evidence: "€".repeat(1_000),
+            retest: Some(Retest::UsualTime(Duration::MAX)),
         };
+        assert!(Demotion::encode_all(i32::MAX, std::iter::repeat(&it)).len() < 32_767);
+        // A listener's demotion has no directories.
+        it.directories.clear();
+        it.retest = Some(Retest::Listener("L".repeat(LISTENER_BYTES_MAX)));
         assert!(Demotion::encode_all(i32::MAX, std::iter::repeat(&it)).len() < 32_767);
     }
 }

@@ -32,7 +32,8 @@ pub use api_versions::{Responder, api_versions};
 pub use cluster::{Broker, Controller, Endpoint, FeatureRanges, SecurityProtocol, VersionRange};
 pub use configs::{Configs, Resource, ResourceType};
 pub use demotions::{
-    Cause, DEMOTED_DIRECTORIES_MAX, DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank,
+    Cause, DEMOTED_DIRECTORIES_MAX, DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank, Remedy,
+    Retest,
 };
 pub use features::{
     FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_features,

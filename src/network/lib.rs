@@ -51,7 +51,7 @@ pub use frames::{FrameError, Frames};
 pub use gate::{ConnectionGate, LISTENERS_END};
 pub use hosts::HOST_LOOKUP;
 pub use identity::{BrokerIdentity, Sender};
-pub use locality::{ConnectionWork, SATURATED};
+pub use locality::{ConnectionWork, SHEDDING_LOAD};
 pub use log_limits::LogLimits;
 pub use peer_response::{PeerResponse, ResponseError};
 pub use peers::{

@@ -23,7 +23,7 @@ const CROWDED_SLACK: usize = 16;
 /// What its load may be on top of twice the sender's.
 const BUSY_SLACK: f32 = 0.01;
 /// From this load on, a shard is better off without the connections of its own partitions.
-pub const SATURATED: f32 = 0.6;
+pub const SHEDDING_LOAD: f32 = 0.6;
 /// The work of a receive or a send besides its bytes, as the bytes that take as long.
 const CALL_WORK: u64 = 8 << 10;
 
@@ -213,7 +213,7 @@ impl Locality {
             Traffic::Stream => false,
         };
         let (with, without) = (here.busy + source.own_busy, busy - source.own_busy);
-        let would_saturate = with >= SATURATED && with > 1.5 * without;
+        let would_saturate = with >= SHEDDING_LOAD && with > 1.5 * without;
         if is_crowded || would_saturate {
             self.leave(now, source.shard);
         }

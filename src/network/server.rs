@@ -160,6 +160,7 @@ pub struct Server<S> {
     log_limits: LogLimits,
     metrics: RequestMetrics,
     listener_counts: ListenerCounts,
+    used_listeners: dismissal::UsedListeners,
 }
 
 /// Socket events.
@@ -177,6 +178,7 @@ impl<S: Default> Server<S> {
             changes: Vec::new(),
             metrics: RequestMetrics::new(settings.role),
             listener_counts: ListenerCounts::default(),
+            used_listeners: dismissal::UsedListeners::default(),
             settings,
             connections: Slab::new(TABLE_SLOTS),
             by_socket: RecentMap::default(),
@@ -526,6 +528,7 @@ impl<S: Default> Server<S> {
         {
             return Err("its listener was removed".to_owned());
         }
+        self.used_listeners.add(connection.listener, context.client.id.as_deref());
         self.clients.count_request(now, connection, &context, (&frame, bytes));
         let has_quotas = !self.quotas.is_empty();
         let throttle = has_quotas.then(|| metering.start(now, &mut self.quotas, &context));

@@ -22,4 +22,12 @@ impl PrivateEnvelope {
         self.encode(&mut writer, 0);
         add(tags, ENVELOPE_TAG, writer);
     }
+
+    /// Sets further fields of a message's envelope, which need not exist yet.
+    pub(crate) fn update(tags: &mut UnknownTags, change: impl FnOnce(&mut Self)) {
+        let mut envelope = Self::find_in(tags).unwrap_or_default();
+        tags.0.retain(|(tag, _)| *tag != ENVELOPE_TAG);
+        change(&mut envelope);
+        envelope.add_to(tags);
+    }
 }

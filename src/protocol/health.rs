@@ -2,9 +2,11 @@
 //! (decision 0088). Kafka and earlier releases ignore them, and send none.
 
 use base::wire::{Reader, UnknownTags, Writer};
-use base::{Duration, NodeId, Uuid};
+use base::{Duration, Instant, NodeId, Uuid};
 
+use crate::PrivateEnvelope;
 use crate::extensions::{DEMOTIONS_TAG, HEALTH_TAG};
+use crate::private_envelope::{HealthData, LiftData, ListenerUse};
 use crate::tagged_field::{add, array, find};
 
 /// How often a broker takes its measurements.
@@ -18,6 +20,16 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub const OBSERVER_PAUSE: Duration = Duration::from_millis(1_500);
 /// The entries that are written of each list.
 const ENTRIES_MAX: usize = 1_024;
+/// The same in the envelope, whose limit the lists share with other fields.
+const ENVELOPE_ENTRIES_MAX: usize = 512;
+
+/// Notices the pauses of a component that times others. The response that it has awaited during a
+/// pause may be next in its queue, so only the time since then counts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Observer {
+    ran_at: Instant,
+    awake_since: Instant,
+}
 
 /// What a broker has measured. Durations travel as whole milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,8 +42,8 @@ pub struct HealthReport {
     pub min_isr: u32,
     /// Whether its shutdown has been requested.
     pub is_stopping: bool,
-    /// Whether one of its cores has no idle time.
-    pub is_saturated: bool,
+    /// The leaders of whose active partitions at least half are on its saturated shards.
+    pub saturated_leaders: Vec<NodeId>,
     /// What its data shards receive and send, in KiB per second.
     pub traffic: u32,
     /// For how long a data shard has not responded.
@@ -46,6 +58,9 @@ pub struct HealthReport {
     pub followers: Vec<AckTime>,
     /// The listeners of other brokers that it watches.
     pub listeners: Vec<ListenerProbe>,
+    /// Its own client listeners, and for how long each has had no request from an application.
+    /// Release 0.4.0 lists none.
+    pub idle_listeners: Vec<(String, Duration)>,
 }
 
 /// The progress of one log directory.
@@ -57,6 +72,8 @@ pub struct DirectoryProgress {
     pub path: String,
     /// For how long records have waited without any progress of the disk.
     pub stall: Duration,
+    /// For how long reads have waited without any of them completing.
+    pub read_stall: Duration,
 }
 
 /// How long the replicas in one log directory of a follower take to acknowledge records.
@@ -66,6 +83,8 @@ pub struct AckTime {
     pub node: NodeId,
     /// Its directory.
     pub directory: Uuid,
+    /// Whether the partitions sync each record. Only those show a slow disk.
+    pub is_synced: bool,
     /// The time from the leader's write.
     pub time: Duration,
     /// Whether the leader is still waiting.
@@ -101,28 +120,59 @@ pub enum DemotionMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnhealthyBrokers(pub Vec<String>);
 
+/// An operator's request to end a demotion, in DescribeQuorum. The response repeats it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lift {
+    /// The demoted broker.
+    pub broker: NodeId,
+    /// In a response, whether the controller had found the broker unhealthy.
+    pub is_lifted: bool,
+}
+
+impl Observer {
+    /// An observer that begins to run at `now`.
+    pub fn new(now: Instant) -> Self {
+        Self { ran_at: now, awake_since: now }
+    }
+
+    /// Call it at least once in each [`REPORT_INTERVAL`].
+    pub fn run(&mut self, now: Instant) {
+        if now.since(std::mem::replace(&mut self.ran_at, now)) > OBSERVER_PAUSE {
+            self.awake_since = now;
+        }
+    }
+
+    /// For how long it has run without a pause.
+    pub fn awake_for(&self, now: Instant) -> Duration {
+        now.since(self.awake_since)
+    }
+}
+
 impl HealthReport {
     /// `None` if the field is absent or invalid.
     pub fn read(tags: &UnknownTags) -> Option<Self> {
         let it = &mut find(tags, HEALTH_TAG, 4 * ENTRIES_MAX)?;
-        Some(Self {
-            interval: duration(it)?,
-            lag_time: duration(it)?,
-            min_isr: it.unsigned_varint().ok()?,
-            is_stopping: it.bool().ok()?,
-            is_saturated: it.bool().ok()?,
+        let (interval, lag_time) = (duration(it)?, duration(it)?);
+        let min_isr = it.unsigned_varint().ok()?;
+        let (is_stopping, is_saturated) = (it.bool().ok()?, it.bool().ok()?);
+        let mut report = Self {
+            interval,
+            lag_time,
+            min_isr,
+            is_stopping,
             traffic: it.unsigned_varint().ok()?,
             shard_stall: duration(it)?,
             metadata_stall: duration(it)?,
             directories: array(it, |it| {
-                let id = it.uuid().ok()?;
-                Some(DirectoryProgress { id, path: text(it)?, stall: duration(it)? })
+                let (id, path, stall) = (it.uuid().ok()?, text(it)?, duration(it)?);
+                Some(DirectoryProgress { id, path, stall, read_stall: Duration::ZERO })
             })?,
             leaders: array(it, |it| Some((NodeId(it.i32().ok()?), duration(it)?)))?,
             followers: array(it, |it| {
                 Some(AckTime {
                     node: NodeId(it.i32().ok()?),
                     directory: it.uuid().ok()?,
+                    is_synced: false,
                     time: duration(it)?,
                     is_pending: it.bool().ok()?,
                     fastest: duration(it)?,
@@ -132,17 +182,27 @@ impl HealthReport {
                 let node = NodeId(it.i32().ok()?);
                 Some(ListenerProbe { node, name: text(it)?, failure: duration(it)? })
             })?,
-        })
+            ..Self::default()
+        };
+        match PrivateEnvelope::find_in(tags).and_then(|it| it.health) {
+            Some(details) => report.take_details(details),
+            // Release 0.4.0 does not say which partitions a saturated shard has.
+            None if is_saturated => {
+                report.saturated_leaders = report.leaders.iter().map(|(id, _)| *id).collect();
+            }
+            None => {}
+        }
+        Some(report)
     }
 
-    /// Adds the field to a heartbeat request.
+    /// Adds the fields to a heartbeat request.
     pub fn write(&self, tags: &mut UnknownTags) {
         let mut out = Writer::with_capacity(128 + 32 * self.followers.len());
         write_duration(&mut out, self.interval);
         write_duration(&mut out, self.lag_time);
         out.unsigned_varint(self.min_isr);
         out.bool(self.is_stopping);
-        out.bool(self.is_saturated);
+        out.bool(!self.saturated_leaders.is_empty());
         out.unsigned_varint(self.traffic);
         write_duration(&mut out, self.shard_stall);
         write_duration(&mut out, self.metadata_stall);
@@ -168,6 +228,62 @@ impl HealthReport {
             write_duration(&mut out, it.failure);
         }
         add(tags, HEALTH_TAG, out);
+        let details = self.details();
+        if details != HealthData::default() {
+            PrivateEnvelope::update(tags, |it| it.health = Some(details));
+        }
+    }
+
+    /// The measurements that the layout of release 0.4.0 has no room for.
+    fn details(&self) -> HealthData {
+        let ms = |time: Duration| time.as_millis().try_into().unwrap_or(i32::MAX);
+        let leaders = self.saturated_leaders.iter().map(|id| id.0);
+        let followers = (0..).zip(&self.followers).take(ENTRIES_MAX);
+        let has_read_stall = self.directories.iter().any(|it| !it.read_stall.is_zero());
+        let stalls = self.directories.iter().filter(|_| has_read_stall).map(|it| ms(it.read_stall));
+        let listeners = self.idle_listeners.iter().map(|(name, idle)| ListenerUse {
+            name: name.clone().into(),
+            idle_ms: ms(*idle),
+            ..ListenerUse::default()
+        });
+        HealthData {
+            saturated_leaders: leaders.take(ENVELOPE_ENTRIES_MAX).collect(),
+            synced_followers: followers.filter(|(_, it)| it.is_synced).map(|(at, _)| at).collect(),
+            read_stalls_ms: stalls.take(ENVELOPE_ENTRIES_MAX).collect(),
+            listeners: listeners.take(ENVELOPE_ENTRIES_MAX).collect(),
+            ..HealthData::default()
+        }
+    }
+
+    fn take_details(&mut self, details: HealthData) {
+        let time = |ms: i32| Duration::from_millis(ms.try_into().unwrap_or(0));
+        self.saturated_leaders = details.saturated_leaders.into_iter().map(NodeId).collect();
+        for index in details.synced_followers {
+            if let Some(ack) = usize::try_from(index).ok().and_then(|it| self.followers.get_mut(it))
+            {
+                ack.is_synced = true;
+            }
+        }
+        for (directory, ms) in self.directories.iter_mut().zip(details.read_stalls_ms) {
+            directory.read_stall = time(ms);
+        }
+        let listeners = details.listeners.iter();
+        self.idle_listeners = listeners.map(|it| (it.name.to_string(), time(it.idle_ms))).collect();
+    }
+}
+
+impl Lift {
+    /// `None` if the field is absent or invalid.
+    pub fn read(tags: &UnknownTags) -> Option<Self> {
+        let data = PrivateEnvelope::find_in(tags)?.lift?;
+        Some(Self { broker: NodeId(data.broker_id), is_lifted: data.is_lifted })
+    }
+
+    /// Adds the field to a DescribeQuorum request or response.
+    pub fn write(self, tags: &mut UnknownTags) {
+        let (broker_id, is_lifted) = (self.broker.0, self.is_lifted);
+        let data = LiftData { broker_id, is_lifted, ..LiftData::default() };
+        PrivateEnvelope::update(tags, |it| it.lift = Some(data));
     }
 }
 
@@ -231,24 +347,75 @@ mod tests {
     use super::*;
     use crate::tagged_field::assert_writes;
 
-    #[test]
-    fn a_report_matches_its_stored_bytes_and_a_truncated_one_is_invalid() {
+    fn report_without_details() -> HealthReport {
         let (ms, id) = (Duration::from_millis, Uuid::ZERO);
         let (node, time, fastest) = (NodeId(8), ms(9), ms(10));
-        let report = HealthReport {
+        let (path, stall, read_stall) = ("/d".into(), ms(5), Duration::ZERO);
+        let (is_synced, is_pending) = (false, true);
+        HealthReport {
             interval: ms(500),
             lag_time: ms(1),
             min_isr: 13,
             is_stopping: true,
-            is_saturated: false,
             traffic: 2,
             shard_stall: ms(3),
             metadata_stall: ms(4),
-            directories: vec![DirectoryProgress { id, path: "/d".into(), stall: ms(5) }],
+            directories: vec![DirectoryProgress { id, path, stall, read_stall }],
             leaders: vec![(NodeId(6), ms(7))],
-            followers: vec![AckTime { node, directory: id, time, is_pending: true, fastest }],
+            followers: vec![AckTime { node, directory: id, is_synced, time, is_pending, fastest }],
             listeners: vec![ListenerProbe { node: NodeId(11), name: "L".into(), failure: ms(12) }],
-        };
+            ..HealthReport::default()
+        }
+    }
+
+    #[test]
+    fn details_travel_in_the_envelope_and_a_report_is_valid_without_them() {
+        let mut report = report_without_details();
+        report.saturated_leaders = vec![NodeId(6)];
+        let without_details = report.clone();
+        report.followers[0].is_synced = true;
+        report.directories[0].read_stall = Duration::from_millis(14);
+        report.idle_listeners = vec![("C".into(), Duration::from_millis(15))];
+        let mut tags = UnknownTags::default();
+        report.write(&mut tags);
+        let parts: [&[u8]; 3] = [
+            &[1, 2, 25, 1],
+            &[2, 0, 0, 0, 6, 2, 0, 0, 0, 0, 2, 0, 0, 0, 14],
+            &[2, 2, b'C', 0, 0, 0, 15, 0, 0],
+        ];
+        assert_eq!(tags.get(10_011).unwrap()[..], parts.concat()[..]);
+        assert_eq!(HealthReport::read(&tags).as_ref(), Some(&report));
+        tags.0.pop();
+        assert_eq!(HealthReport::read(&tags), Some(without_details));
+
+        let (damage, mut tags) = (crate::damage::DamageReport::default(), UnknownTags::default());
+        damage.write(&mut tags);
+        report.write(&mut tags);
+        assert_eq!(crate::damage::DamageReport::read(&tags), Some(damage));
+        assert_eq!(HealthReport::read(&tags), Some(report));
+    }
+
+    #[test]
+    fn a_lift_matches_its_stored_bytes() {
+        let lift = Lift { broker: NodeId(7), is_lifted: true };
+        let stored = assert_writes(10_011, &[1, 3, 7, 1, 0, 0, 0, 7, 1, 0], |it| lift.write(it));
+        assert_eq!(Lift::read(&stored), Some(lift));
+    }
+
+    #[test]
+    fn an_observer_counts_only_the_time_since_its_last_pause() {
+        let mut observer = Observer::new(Instant::ZERO);
+        let awake = [500, 2_000, 3_501, 4_001].map(|ms| {
+            let now = Instant::ZERO + Duration::from_millis(ms);
+            observer.run(now);
+            observer.awake_for(now).as_millis()
+        });
+        assert_eq!(awake, [500, 2_000, 0, 500]);
+    }
+
+    #[test]
+    fn a_report_matches_its_stored_bytes_and_a_truncated_one_is_invalid() {
+        let report = report_without_details();
         let parts: [&[u8]; 5] = [
             &[0xf4, 3, 1, 13, 1, 0, 2, 3, 4, 2],
             &[0; 16],

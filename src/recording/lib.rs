@@ -20,7 +20,7 @@ mod tests;
 
 pub use archivist::Archivist;
 pub use file::{FILE_NAME, FileRing, SLOT_BYTES};
-pub use load::{ClientLoad, ShardBusy};
+pub use load::{ClientLoad, SATURATED_PERCENT, ShardBusy};
 pub use model::{
     BusyClient, Client, DiskOperation, Entry, Event, Load, Missing, Partition, Recording,
     Recordings, Request, SLOW_MIN, SLOW_MS_MIN, Stages, StallKind, whole_ms,

@@ -6,6 +6,9 @@ use base::{CompactSort, Duration, Instant, ShardId, SortedMap};
 
 use crate::model::{BusyClient, Entry, Event, Load, Partition};
 
+/// A shard whose [busy time](ShardBusy::percent) reaches this delays its requests. The causes of
+/// latency spikes and the brokers' health reports both use it.
+pub const SATURATED_PERCENT: u8 = 80;
 const PERIOD: Duration = Duration::from_secs(1);
 /// A shard's periods are slightly longer than a second. An idle one has none.
 const AGE_MAX: Duration = Duration::from_millis(1_250);
@@ -20,7 +23,7 @@ const CLIENTS_MAX: usize = 3;
 pub struct ShardBusy {
     /// The end of that second.
     pub end: Instant,
-    /// Of its core.
+    /// The percentage of that second in which the core was busy.
     pub percent: u8,
     /// As in [`Load::hottest`].
     pub hottest: Option<(Partition, u8)>,

@@ -12,7 +12,7 @@
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
 use metadata::{Image, Partition, Rank};
 
-use crate::stopwatch::{Reading, Stopwatch};
+use crate::stopwatch::{Position, Reading, Stopwatch};
 
 /// Sent by a follower that reports no broker epoch. Matches any epoch.
 const NO_BROKER_EPOCH: i64 = -1;
@@ -597,16 +597,23 @@ impl Leader {
         members.map(|(_, follower)| follower.stopwatch.latest(now)).min()
     }
 
-    /// Takes the new readings, each with whether its follower is in the ISR and has fetched.
+    /// Takes the new readings, each with the position of its follower.
     pub fn read_stopwatches(
         &mut self,
         now: Instant,
         end: Offset,
-    ) -> impl Iterator<Item = (NodeId, bool, Reading)> {
-        let isr = &self.isr;
+    ) -> impl Iterator<Item = (NodeId, Position, Reading)> {
+        let (isr, lag_max) = (&self.isr, self.lag_max);
         self.followers.0.iter_mut().filter_map(move |(node, it)| {
             let reading = it.stopwatch.read(now, (it.end < end).then_some(end))?;
-            Some((*node, isr.contains(node) && it.end >= Offset(0), reading))
+            let position = if isr.contains(node) && it.end >= Offset(0) {
+                Position::InSync
+            } else if it.is_caught_up(now, end, lag_max) {
+                Position::CaughtUp
+            } else {
+                Position::Behind
+            };
+            Some((*node, position, reading))
         })
     }
 }

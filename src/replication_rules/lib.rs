@@ -16,7 +16,7 @@ pub use leader::{
     FollowerFetch, InvalidFollower, IsrChange, IsrChangeError, Leader, is_isr_eligible, is_kept_out,
 };
 pub use selector::preferred_read_replica;
-pub use stopwatch::Reading;
+pub use stopwatch::{Position, Reading};
 
 #[cfg(test)]
 mod tests {

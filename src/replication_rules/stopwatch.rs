@@ -13,6 +13,17 @@ pub struct Reading {
     pub is_pending: bool,
 }
 
+/// Where a follower stands, which decides whether its time says anything about its broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    /// It is in the ISR, and has fetched from this leader.
+    InSync,
+    /// It has reached the log end within `replica.lag.time.max.ms`.
+    CaughtUp,
+    /// It is neither.
+    Behind,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// It starts with the next write.

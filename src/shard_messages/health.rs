@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use base::{CompactSort, Duration, NodeId};
+use base::{CompactSort, Duration, NodeId, SortedMap};
+use io_api::DiskStall;
 use protocol::deposition::Deposition;
 use protocol::health::AckTime;
 
@@ -24,25 +25,55 @@ pub struct HealthCheck {
 /// A shard's measurements since the previous check.
 #[derive(Debug, Default)]
 pub struct ShardHealth {
-    /// Whether its core has no idle time.
+    /// Whether its core is saturated.
     pub is_saturated: bool,
+    /// How many of its partitions have received records from each leader.
+    pub followed: SortedMap<NodeId, u32>,
+    /// The listeners on which applications have sent requests.
+    pub used_listeners: Vec<Arc<str>>,
     /// Whether it refuses writes to a partition that probably has another leader.
     pub has_abandoned: bool,
     /// What it has received and sent.
     pub traffic_bytes: u64,
-    /// For how long each log directory has made no progress, by its index.
-    pub stalls: Vec<Duration>,
+    /// By the index of the log directory.
+    pub directories: Vec<DirectoryWaits>,
     /// By how much the responses of its leaders are overdue.
     pub leaders: Vec<(NodeId, Duration)>,
     /// The acknowledgement times of its followers.
     pub followers: Vec<AckTime>,
 }
 
+/// What waits for one log directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DirectoryWaits {
+    /// For how long a replica has stored none of the records that it has.
+    pub records: Duration,
+    /// The driver's measurement.
+    pub disk: DiskStall,
+}
+
+impl DirectoryWaits {
+    /// Keeps the longer wait of each kind.
+    pub fn merge(&mut self, other: Self) {
+        self.records = self.records.max(other.records);
+        self.disk.reads = self.disk.reads.max(other.disk.reads);
+        self.disk.writes = self.disk.writes.max(other.disk.writes);
+    }
+
+    /// Shortens each wait to at most `limit`.
+    pub fn limit(&mut self, limit: Duration) {
+        for wait in [&mut self.records, &mut self.disk.reads, &mut self.disk.writes] {
+            *wait = limit.min(*wait);
+        }
+    }
+}
+
 impl ShardHealth {
     /// Keeps the median for each peer, so that one partition or connection causes no finding.
+    /// Synced partitions have their own, or the others could hide a slow disk.
     pub fn keep_medians(&mut self) {
         self.leaders = medians(&mut self.leaders, |it| it.0);
-        self.followers = medians(&mut self.followers, |it| (it.node, it.directory));
+        self.followers = medians(&mut self.followers, |it| (it.node, it.directory, it.is_synced));
     }
 }
 

@@ -3,7 +3,9 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use base::{LeaderEpoch, LogLevels, Map, NodeId, Offset, Spares, Token, TopicId, TopicPartition};
+use base::{
+    LeaderEpoch, LogLevels, Map, NodeId, Offset, SortedSet, Spares, Token, TopicId, TopicPartition,
+};
 use group::{CommitSpares, GroupEnvelope, GroupReply};
 use io_api::SocketId;
 use metadata::Image;
@@ -67,6 +69,8 @@ pub struct Published {
     pub authorizer: acl::Authorizer,
     /// Which shard owns a partition of this node.
     pub placement: Placement,
+    /// The replicas of this node's partitions that are outside the ISR only because of a demotion.
+    pub displaced: Arc<SortedSet<(PartitionKey, NodeId)>>,
     /// The finalised level of `kraft.version`, which is not in the image.
     pub kraft_version: i16,
     /// The active controller, or [`NodeId::NONE`].

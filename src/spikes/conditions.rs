@@ -1,13 +1,13 @@
 //! What was wrong with one node during a wait: a stall, its disk or its load.
 
-use recording::{BusyClient, DiskOperation, Entry, Event, Load, Recording, StallKind};
+use recording::{
+    BusyClient, DiskOperation, Entry, Event, Load, Recording, SATURATED_PERCENT, StallKind,
+};
 
 use crate::model::Cause;
 use crate::timeline::{RESOLUTION_MS, Timeline, covered_ms, covers, overlap_ms};
 use crate::wording::{self, time};
 
-/// A shard that is this busy is saturated.
-const SATURATED_PERCENT: u8 = 80;
 /// A load below this shows what clients usually send.
 const CALM_PERCENT: u8 = 50;
 /// The last calm load can have the start of a flood, so several are compared.

@@ -6,6 +6,7 @@ mod config;
 mod decommission;
 mod elect;
 mod explain;
+mod lift_demotion;
 mod maintenance;
 mod offline;
 mod quorum;
@@ -58,6 +59,8 @@ pub(crate) enum Action {
     Clients(clients::Clients),
     /// Returns leadership to the preferred replicas, or elects leaders for offline partitions.
     Elect(elect::Elect),
+    /// Ends the demotion of an unhealthy broker, and accepts its present state.
+    LiftDemotion(lift_demotion::LiftDemotion),
     /// Has brokers check their replicas, and repair any damage from the other replicas.
     #[command(after_help = "Exit status: 1 after an error, 3 if --status lists a replica.")]
     Repair(repair::Repair),
@@ -88,6 +91,7 @@ impl Action {
             Self::Config(action) => action.run(session),
             Self::Clients(action) => action.run(session),
             Self::Elect(action) => action.run(session),
+            Self::LiftDemotion(action) => action.run(session),
             Self::Repair(action) => action.run(session),
             Self::Reassign(action) => action.run(session),
             Self::Rebalance(action) => action.run(session),

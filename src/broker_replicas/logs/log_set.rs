@@ -656,10 +656,9 @@ impl LogSet {
         self.scheduler.on_sample(setup, now, sample, |it| !self.short.contains_key(&it))
     }
 
-    /// The syncs and write-backs that a directory has completed for all shards.
-    pub(crate) fn completed_flushes(&self, directory: u16) -> u64 {
-        let sample = self.scheduler.sample(directory);
-        sample.syncs.0 + sample.write_backs.0
+    /// For how long this core's operations have waited for a directory.
+    pub(crate) fn stall(&self, directory: u16) -> io_api::DiskStall {
+        self.scheduler.sample(directory).stall
     }
 
     /// Whether the directory's disk has no time for optional work.

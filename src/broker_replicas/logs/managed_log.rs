@@ -582,7 +582,7 @@ impl ManagedLog {
         Durability::Synced(end)
     }
 
-    fn syncs_every_record(&self) -> bool {
+    pub(crate) fn syncs_every_record(&self) -> bool {
         self.config.flush_messages <= 1
     }
 

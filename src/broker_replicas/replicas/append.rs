@@ -416,7 +416,7 @@ fn refusal(
     log: &ManagedLog,
     part: &AppendPartition,
 ) -> Option<Appended> {
-    if now.mono < partition.watch.abandoned_until {
+    if partition.watch.abandoned_until.is_some_and(|it| now.mono < it) {
         return Some(Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None));
     }
     (part.needs_all && partition.is_under_min_isr(log)).then(|| not_enough_replicas(partition, log))

@@ -44,7 +44,7 @@ use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
 use super::verifier::Verifier;
-use super::vitals::Vitals;
+use super::vitals::ReplicaHealthCheck;
 use super::waiters::Waiters;
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -81,7 +81,7 @@ pub struct ReplicaManager {
     share_feed: ShareFeed,
     tier_feed: TierFeed,
     census: Census,
-    vitals: Vitals,
+    vitals: ReplicaHealthCheck,
     next_wake_up_check: Instant,
     /// A scratch buffer, empty between calls.
     positions: Vec<FetchPartition>,
@@ -110,7 +110,7 @@ impl ReplicaManager {
             share_feed: ShareFeed::default(),
             tier_feed: TierFeed::default(),
             census: Census::new(setup.tuning),
-            vitals: Vitals::default(),
+            vitals: ReplicaHealthCheck::default(),
             next_wake_up_check: Instant::ZERO,
             positions: Vec::new(),
         }

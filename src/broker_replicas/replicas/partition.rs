@@ -56,7 +56,9 @@ pub(super) struct Watch {
     /// The followers' acknowledgement of the first write beyond this offset is timed.
     pub(super) timed_after: Option<Offset>,
     /// Clients' batches are refused until then, because there is probably another leader.
-    pub(super) abandoned_until: Instant,
+    pub(super) abandoned_until: Option<Instant>,
+    /// The log end at the last check.
+    pub(super) seen_end: Option<Offset>,
     /// The end of the stored records while others wait, and since when it has not moved.
     pub(super) stalled: Option<(Offset, Instant)>,
 }
@@ -126,7 +128,7 @@ impl Partition {
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
             self.watch.timed_after = self.is_leader.then(|| log.end_offset());
-            self.watch.abandoned_until = Instant::ZERO;
+            self.watch.abandoned_until = None;
         }
         let is_replicated = self.is_replicated();
         match &mut self.followers {

@@ -116,8 +116,9 @@ impl Subscriptions {
         by: Requester,
         fetch: SessionFetch,
     ) -> SubscriptionId {
-        let SessionFetch { session, changes, mode, bytes_min, is_shared, stays_open, until, .. } =
-            fetch;
+        let SessionFetch {
+            session, changes, mode, bytes_min, is_shared, stays_open, until, ..
+        } = fetch;
         let id = SubscriptionId { home: by.shard, session };
         let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
         subscription.fail_request(cx);

@@ -3,7 +3,8 @@
 
 use base::{Duration, Instant, Token};
 use protocol::health::{AckTime, OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL};
-use shard_messages::{HealthCheck, ShardHealth};
+use replication_rules::Position;
+use shard_messages::{DirectoryWaits, HealthCheck, ShardHealth};
 
 use super::follower;
 use super::partition::Partition;
@@ -15,13 +16,11 @@ use crate::logs::{LogSet, ManagedLog};
 const REPLICAS_PER_CHECK: usize = 1_024;
 
 #[derive(Debug, Default)]
-pub(super) struct Vitals {
+pub(super) struct ReplicaHealthCheck {
     next_slot: usize,
-    /// By log directory: its completed syncs and write-backs, and when that count last changed.
-    disks: Vec<(u64, Instant)>,
 }
 
-impl Vitals {
+impl ReplicaHealthCheck {
     pub(super) fn measure(
         &mut self,
         cx: &Context<'_>,
@@ -30,7 +29,8 @@ impl Vitals {
         health: &mut ShardHealth,
     ) {
         let (now, count) = (cx.now.mono, cx.setup.log_directories.len());
-        health.stalls.resize(count, Duration::ZERO);
+        let waits = |index| DirectoryWaits { records: Duration::ZERO, disk: logs.stall(index) };
+        health.directories = (0..).take(count).map(waits).collect();
         let slots = match check.isolated_from {
             Some(_) => 0..partitions.slots(),
             None => self.next_slot..self.next_slot + REPLICAS_PER_CHECK,
@@ -38,18 +38,11 @@ impl Vitals {
         self.next_slot = if slots.end < partitions.slots() { slots.end } else { 0 };
         for (token, partition) in partitions.slice_mut(slots).filter(|it| it.1.is_replicated()) {
             let Some(log) = logs.get(token).filter(|log| log.is_open()) else { continue };
-            let stall = &mut health.stalls[usize::from(log.directory())];
+            let directory = &mut health.directories[usize::from(log.directory())];
             let wait = disk_wait(now, logs, token, partition);
-            *stall = wait.max(*stall);
+            directory.records = wait.max(directory.records);
+            count_followed(cx, log, partition, health);
             time_followers(cx, (log, wait), partition, check, health);
-        }
-        // A disk that completes other work is busy, and not stuck.
-        self.disks.resize(count, (0, Instant::ZERO));
-        for ((index, disk), stall) in (0..).zip(&mut self.disks).zip(&mut health.stalls) {
-            if disk.0 != logs.completed_flushes(index) {
-                *disk = (logs.completed_flushes(index), now);
-            }
-            *stall = now.since(disk.1).min(*stall);
         }
     }
 }
@@ -68,7 +61,22 @@ fn disk_wait(now: Instant, logs: &LogSet, token: Token, partition: &mut Partitio
         && !logs.space(log.directory()).is_full();
     let since = partition.watch.stalled.filter(|it| it.0 == stored).map_or(now, |it| it.1);
     partition.watch.stalled = is_waiting.then_some((stored, since));
-    now.since(since) * u32::from(is_waiting)
+    if is_waiting { now.since(since) } else { Duration::ZERO }
+}
+
+fn count_followed(
+    cx: &Context<'_>,
+    log: &ManagedLog,
+    partition: &mut Partition,
+    health: &mut ShardHealth,
+) {
+    let (key, end) = (log.key(), log.end_offset());
+    if partition.watch.seen_end.replace(end).is_some_and(|before| before != end)
+        && partition.is_follower()
+        && let Some(state) = cx.image.and_then(|it| it.partition(key.topic, key.partition))
+    {
+        *health.followed.entry(state.leader).or_default() += 1;
+    }
 }
 
 fn time_followers(
@@ -81,22 +89,32 @@ fn time_followers(
     let (Some(image), Some(leader)) = (cx.image, partition.followers_mut()) else { return };
     let (now, key) = (cx.now.mono, log.key());
     let (fastest, mut lost) = (leader.fastest_ack(now), check.isolated_from.clone());
-    for (node, is_in_sync, it) in leader.read_stopwatches(now, log.written_end_offset()) {
+    for (node, position, it) in leader.read_stopwatches(now, log.written_end_offset()) {
         if let Some(lost) = lost.as_mut().filter(|_| it.is_pending && it.time >= PEER_TIMEOUT) {
             lost.push(node);
         }
         let Some(state) = image.partition(key.topic, key.partition) else { continue };
-        // A demoted replica is timed to see whether it has recovered. Others may be catching up.
-        let is_demoted = || {
-            image.replica_demotion(node, state).is_some() && !state.adding_replicas.contains(&node)
+        // A replica that only a demotion keeps out of the ISR is timed to see whether it has
+        // recovered. Any other may be catching up, throttled or in a full directory.
+        let is_timed = || match position {
+            Position::InSync => true,
+            Position::CaughtUp => image.replica_demotion(node, state).is_some(),
+            Position::Behind => cx.view.is_some_and(|it| it.displaced.contains(&(key, node))),
         };
         if let Some(directory) = state.directory_of(node)
             && (!it.is_pending || it.time >= REPORT_INTERVAL / 2)
-            && (is_in_sync || is_demoted())
+            && is_timed()
         {
             let (time, is_pending) = (it.time, it.is_pending);
-            let fastest = fastest.unwrap_or(time);
-            health.followers.push(AckTime { node, directory, time, is_pending, fastest });
+            let (fastest, is_synced) = (fastest.unwrap_or(time), log.syncs_every_record());
+            health.followers.push(AckTime {
+                node,
+                directory,
+                is_synced,
+                time,
+                is_pending,
+                fastest,
+            });
         }
     }
     let id = (key.topic, key.partition);
@@ -112,5 +130,5 @@ fn time_followers(
         });
     health.has_abandoned |= is_abandoned;
     partition.watch.timed_after = Some(log.written_end_offset());
-    partition.watch.abandoned_until = now + OBSERVER_PAUSE * u32::from(is_abandoned);
+    partition.watch.abandoned_until = is_abandoned.then(|| now + OBSERVER_PAUSE);
 }

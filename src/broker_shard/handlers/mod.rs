@@ -189,6 +189,10 @@ impl Handlers {
         self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, is_selected, cx.effects);
     }
 
+    pub(crate) fn take_used_listeners(&mut self) -> Vec<std::sync::Arc<str>> {
+        self.requests.server_mut().take_used_listeners()
+    }
+
     /// Sends the responses of this turn.
     pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().authenticate(cx.now, cx.image, cx.effects);

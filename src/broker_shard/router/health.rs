@@ -1,11 +1,13 @@
 //! Answers the quorum shard's health checks, and sends clients away (decision 0088).
 
-use base::{Instant, NodeId, SortedMap};
+use base::{Duration, Instant, NodeId, SortedMap};
 use broker_replicas::context::Context;
+use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use broker_replicas::mail::Requester;
+use metadata::Cause;
 use network::ApiDescriptor;
-use protocol::ApiKey;
-use protocol::health::{OBSERVER_PAUSE, PEER_TIMEOUT};
+use protocol::health::{Observer, PEER_TIMEOUT};
+use protocol::{ApiKey, MetadataRequest};
 use shard_messages::{HealthCheck, Reply, ShardHealth};
 
 use super::Router;
@@ -19,11 +21,50 @@ const ABANDONING_CHECKS: u8 = 3;
 pub(crate) struct Checks {
     /// The bytes received and sent since the last one.
     pub(crate) traffic_bytes: u64,
-    last_at: Instant,
-    /// Since when they have run without a pause.
-    awake_since: Instant,
+    observer: Observer,
     /// How many of them have seen each demotion.
     demoted: SortedMap<NodeId, u8>,
+    /// The brokers that are being retested, and since when each has owed a response.
+    retested: SortedMap<NodeId, Option<Instant>>,
+}
+
+impl Checks {
+    /// Takes the responses of retested brokers.
+    pub(super) fn process_responses(&mut self, client: &mut InterBrokerClient) {
+        while let Some(completion) = client.poll(Channel::Retest) {
+            if completion.result.is_ok()
+                && let Some(awaited_since) = self.retested.get_mut(&completion.broker)
+            {
+                *awaited_since = None;
+            }
+        }
+    }
+
+    /// No follower fetches from a broker that is demoted because none could. This connects and logs
+    /// in as a follower would, and returns for how long each such broker has not responded.
+    fn retest_leaders(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+    ) -> Vec<(NodeId, Duration)> {
+        let Some(image) = cx.image else { return Vec::new() };
+        let (now, mut waits) = (cx.now.mono, Vec::new());
+        let mut previous = std::mem::take(&mut self.retested);
+        for it in image.demotions().filter(|it| it.is_enforced() && it.cause == Cause::Followers) {
+            if it.broker == cx.setup.node || image.broker(it.broker).is_none_or(|it| it.fenced) {
+                continue;
+            }
+            let since = previous.remove(&it.broker).flatten().unwrap_or(now);
+            if client.has_idle_connection(Channel::Retest, it.broker) {
+                let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+                client.send(cx, Channel::Retest, it.broker, request, PEER_TIMEOUT);
+            }
+            self.retested.insert(it.broker, Some(since));
+            waits.push((it.broker, now.since(since).min(self.observer.awake_for(now))));
+        }
+        previous.into_keys().for_each(|broker| client.disconnect(cx, Channel::Retest, broker));
+        waits
+    }
 }
 
 impl Router {
@@ -34,20 +75,22 @@ impl Router {
         check: &HealthCheck,
     ) {
         let (now, checks) = (cx.now.mono, &mut self.checks);
-        if now.since(std::mem::replace(&mut checks.last_at, now)) > OBSERVER_PAUSE {
-            checks.awake_since = now;
-        }
-        let observed = now.since(checks.awake_since);
+        checks.observer.run(now);
+        let observed = checks.observer.awake_for(now);
         let mut health = Box::new(ShardHealth {
             is_saturated: self.busy_time.is_saturated(),
+            used_listeners: self.handlers.take_used_listeners(),
             traffic_bytes: std::mem::take(&mut checks.traffic_bytes),
             leaders: self.fetcher.check_leaders(cx, &mut self.client, observed, check.may_act),
             ..ShardHealth::default()
         });
+        if cx.setup.is_primary() {
+            health.leaders.extend(checks.retest_leaders(cx, &mut self.client));
+        }
         self.replicas.check_health(cx, check, &mut health);
         // What it has waited for during its own pause may be next in its queue.
         health.followers.retain(|it| it.time <= observed || observed > PEER_TIMEOUT);
-        health.stalls.iter_mut().for_each(|stall| *stall = observed.min(*stall));
+        health.directories.iter_mut().for_each(|it| it.limit(observed));
         health.keep_medians();
         cx.reply(by, Reply::Health(health));
         self.abandon_demoted(cx);
@@ -64,7 +107,7 @@ impl Router {
 
     fn abandon_demoted(&mut self, cx: &mut Context<'_>) {
         let known = std::mem::take(&mut self.checks.demoted);
-        for it in cx.image.into_iter().flat_map(|it| it.demotions()).filter(|it| it.is_enforced) {
+        for it in cx.image.into_iter().flat_map(|it| it.demotions()).filter(|it| it.is_enforced()) {
             let checks = known.get(&it.broker).copied().unwrap_or(0);
             if checks < ABANDONING_CHECKS {
                 self.client.abandon(cx, it.broker);

@@ -195,7 +195,7 @@ fn unhealthy_brokers(out: &mut Exposition, sample: &Sample) {
     let all = || sample.node.image().into_iter().flat_map(|image| image.demotions());
     let each = all().map(|it| (labels([("broker", &it.broker), ("cause", &it.cause.name())]), 1.0));
     out.family("corelane_broker_unhealthy", "1 for each broker that is found unhealthy.", each);
-    let demoted = sample.node.image().map(|_| all().filter(|it| it.is_enforced).count() as f64);
+    let demoted = sample.node.image().map(|_| all().filter(|it| it.is_enforced()).count() as f64);
     out.single("corelane_demoted_brokers", "The unhealthy brokers that are demoted.", demoted);
 }
 

@@ -6,23 +6,27 @@
 //! | Silent | Its heartbeats are overdue, and the brokers that wait for it agree. |
 //! | Leaders | It gets no response from leaders that other brokers reach. |
 //! | Followers | Two or more of its followers get no response. |
-//! | Listener | Two or more brokers can no longer connect. |
+//! | Listener | Two or more brokers can no longer connect, and it sees no client either. |
 
 use base::{Duration, Instant, NodeId, SortedMap};
-use metadata::{Broker, Cause, Image};
+use metadata::{Broker, Cause, Image, Retest};
 use protocol::health::{HealthReport, PEER_TIMEOUT, STALL_TIMEOUT};
 
 use super::evidence::{Evidence, LATENESS_MAX};
-use super::finding::{Finding, Findings, Tally};
+use super::finding::{Doubt, Finding, Findings, Tally};
 
 /// An observer that has waited for less counts as a success, and a longer wait is suspicious.
 const SUSPICIOUS_WAIT: Duration = Duration::from_secs(1);
+/// A request that is handled this soon after probes began to fail may have arrived before that.
+const ARRIVAL_SLACK: Duration = Duration::from_secs(2);
 
 /// How strong the evidence must be.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Threshold {
     /// Enough to see that many brokers are affected, or that one has not recovered.
     Suspicion,
+    /// Enough to name it.
+    Report,
     /// Enough to demote. No wait counts for more than `since_outage`.
     Proof { since_outage: Duration },
 }
@@ -52,6 +56,7 @@ impl Threshold {
     fn is_met(self, wait: Duration, timeout: Duration) -> bool {
         match self {
             Self::Suspicion => wait >= SUSPICIOUS_WAIT,
+            Self::Report => wait >= timeout,
             Self::Proof { since_outage } => wait.min(since_outage) >= timeout,
         }
     }
@@ -85,7 +90,8 @@ impl<'a> Diagnoser<'a> {
             }
             for ack in &report.followers {
                 let Some(it) = observations.get_mut(&ack.node) else { continue };
-                it.of_leaders.push((observer, ack.time * u32::from(ack.is_pending)));
+                it.of_leaders
+                    .push((observer, if ack.is_pending { ack.time } else { Duration::ZERO }));
             }
             for probe in &report.listeners {
                 let Some(it) = observations.get_mut(&probe.node) else { continue };
@@ -101,7 +107,7 @@ impl<'a> Diagnoser<'a> {
             Threshold::Proof { since_outage } => {
                 Threshold::Proof { since_outage: since_outage.min(self.evidence.tenure(self.now)) }
             }
-            Threshold::Suspicion => threshold,
+            Threshold::Suspicion | Threshold::Report => threshold,
         };
         let examine = |broker: &Broker| match self.evidence.fresh(self.now, broker.id) {
             None => self.silence(broker.id, threshold),
@@ -112,23 +118,37 @@ impl<'a> Diagnoser<'a> {
             Some(report) => own_trouble(broker, report, for_disks)
                 .or_else(|| self.lost_leaders(broker.id, report, threshold))
                 .or_else(|| self.lost_followers(broker.id, report, threshold))
-                .or_else(|| self.closed_listener(broker.id, threshold)),
+                .or_else(|| self.closed_listener(broker.id, report, threshold))
+                .or_else(|| stalled_reads(broker, report, threshold)),
         };
         let active = self.image.alive_brokers().filter(|it| it.is_active());
         active.filter_map(|it| Some((it.id, examine(it)?))).collect()
+    }
+
+    /// The brokers that probes fail to reach, whether or not their clients do.
+    pub(super) fn count_unreachable(&self) -> usize {
+        let fails =
+            |waits: &Waits| Threshold::Suspicion.tally(waits, STALL_TIMEOUT).is_conclusive(2);
+        self.observations.values().filter(|it| it.by_listener.values().any(fails)).count()
+    }
+
+    /// A finding needs two observers, but one is enough to see that a fault has not ended.
+    fn observers_min(&self, broker: NodeId, cause: Cause, threshold: Threshold) -> usize {
+        let is_known = self.image.demotion(broker).is_some_and(|it| it.cause == cause);
+        if is_known && matches!(threshold, Threshold::Suspicion) { 1 } else { 2 }
     }
 
     fn silence(&self, broker: NodeId, threshold: Threshold) -> Option<Finding> {
         let Observations { of_followers, of_leaders, .. } = &self.observations[&broker];
         let waits = [&of_followers[..], of_leaders].concat();
         let tally = threshold.tally(&waits, PEER_TIMEOUT);
-        let is_late = threshold.is_met(self.evidence.lateness(self.now, broker), PEER_TIMEOUT);
+        let is_late = threshold.is_met(self.evidence.overdue(self.now, broker), PEER_TIMEOUT);
         // The controller is a second observer, except to its own broker while there may be another.
         let is_alone = tally.complaints == [self.controller]
             && waits.iter().any(|(observer, _)| *observer != self.controller);
         let is_silent = match threshold {
             Threshold::Suspicion => is_late && tally.successes == 0,
-            Threshold::Proof { .. } => {
+            Threshold::Report | Threshold::Proof { .. } => {
                 tally.is_conclusive(if is_late && !is_alone { 1 } else { 2 })
             }
         };
@@ -173,19 +193,34 @@ impl<'a> Diagnoser<'a> {
         // Until its next heartbeat is overdue, it may just as well be silent.
         let timeout = PEER_TIMEOUT.max(report.interval + LATENESS_MAX);
         let tally = threshold.tally(&self.observations[&broker].of_followers, timeout);
-        tally.is_conclusive(2).then(|| {
+        tally.is_conclusive(self.observers_min(broker, Cause::Followers, threshold)).then(|| {
             let evidence = format!("{tally} could not fetch from it for {}", seconds(tally.wait));
             Finding::new(Cause::Followers, evidence)
         })
     }
 
-    fn closed_listener(&self, broker: NodeId, threshold: Threshold) -> Option<Finding> {
+    fn closed_listener(
+        &self,
+        broker: NodeId,
+        report: &HealthReport,
+        threshold: Threshold,
+    ) -> Option<Finding> {
+        let observers_min = self.observers_min(broker, Cause::Listener, threshold);
         self.observations[&broker].by_listener.iter().find_map(|(name, waits)| {
-            let tally =
-                Some(threshold.tally(waits, STALL_TIMEOUT)).filter(|it| it.is_conclusive(2))?;
+            let tally = threshold.tally(waits, STALL_TIMEOUT);
+            let idle = report.idle_listeners.iter().find(|(it, _)| it == name).map(|(_, it)| *it);
+            // If a client has got through since the probes began to fail, only they are blocked.
+            let has_clients = idle.is_some_and(|idle| idle + ARRIVAL_SLACK < tally.wait);
+            if !tally.is_conclusive(observers_min) || has_clients {
+                return None;
+            }
             let wait = seconds(tally.wait);
             let evidence = format!("{tally} could not connect to its listener {name} for {wait}");
-            Some(Finding::new(Cause::Listener, evidence))
+            Some(Finding {
+                retest: Some(Retest::Listener((*name).to_owned())),
+                doubt: idle.is_none().then_some(Doubt::NoHarm),
+                ..Finding::new(Cause::Listener, evidence)
+            })
         })
     }
 }
@@ -206,6 +241,18 @@ fn own_trouble(broker: &Broker, report: &HealthReport, threshold: Threshold) -> 
         let finding = Finding::new(Cause::Disk, format!("writes waited {wait} for {path}"));
         Some(finding.within(broker, stalled.map(|it| it.id).collect()))
     }
+}
+
+/// Writes and most consumers need no reads from the disk, so this is only reported.
+fn stalled_reads(broker: &Broker, report: &HealthReport, threshold: Threshold) -> Option<Finding> {
+    if !matches!(threshold, Threshold::Report) {
+        return None;
+    }
+    let stalled = report.directories.iter().filter(|it| it.read_stall >= STALL_TIMEOUT);
+    let (wait, path) = stalled.clone().next().map(|it| (seconds(it.read_stall), &it.path))?;
+    let finding = Finding::new(Cause::Disk, format!("reads waited {wait} for {path}"));
+    let finding = Finding { doubt: Some(Doubt::NoHarm), ..finding };
+    Some(finding.within(broker, stalled.map(|it| it.id).collect()))
 }
 
 fn seconds(wait: Duration) -> String {

@@ -5,6 +5,8 @@
 //! | reach `min.insync.replicas`, and are at least two | It leaves the ISR. |
 //! | are fewer | It stays, and hands over unless it could not follow. |
 //! | are none | Nothing changes. |
+//!
+//! A broker that clients may be unable to reach only hands over.
 
 use base::{NodeId, SortedMap};
 use metadata::{Cause, Image, Partition, Rank};
@@ -18,12 +20,20 @@ use crate::{Params, Proposal};
 /// Whether a leader may lose a follower yet.
 type MayRemove<'a> = &'a dyn Fn(NodeId, NodeId) -> bool;
 
+/// The first field decides between successors, and the second breaks ties.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    /// The partitions that a broker leads in the current topic.
+    in_topic: usize,
+    /// The partitions that it has gained in this batch.
+    gained: usize,
+}
+
 struct Planner<'a> {
     image: &'a Image,
     stops: PermittedStops<'a>,
     may_remove: MayRemove<'a>,
-    /// The partitions that each broker leads in the current topic, and has gained in this batch.
-    loads: SortedMap<NodeId, (usize, usize)>,
+    loads: SortedMap<NodeId, Load>,
 }
 
 /// One batch of changes. Returns whether more may remain.
@@ -51,8 +61,11 @@ pub(super) fn partition_changes(
             continue;
         }
         let min_isr = topic_min_isr(image, topic, default);
-        planner.loads.values_mut().for_each(|load| load.0 = 0);
-        topic.partitions.values().for_each(|it| planner.loads.entry(it.leader).or_default().0 += 1);
+        planner.loads.values_mut().for_each(|load| load.in_topic = 0);
+        topic
+            .partitions
+            .values()
+            .for_each(|it| planner.loads.entry(it.leader).or_default().in_topic += 1);
         for (index, partition) in affected {
             let Some((leader, isr)) = planner.plan((topic.id, *index), partition, min_isr) else {
                 continue;
@@ -73,40 +86,49 @@ impl Planner<'_> {
     fn plan(
         &mut self,
         key: PartitionId,
-        it: &Partition,
+        partition: &Partition,
         min_isr: usize,
     ) -> Option<(NodeId, Vec<NodeId>)> {
-        let image = self.image;
-        let rank = |id| image.rank(id, it);
+        let (image, kept_min) = (self.image, min_isr.max(2));
+        let Partition { replicas, adding_replicas, removing_replicas, .. } = partition;
+        let (old_leader, old_isr) = (partition.leader, &partition.isr);
+        let rank = |id| image.rank(id, partition);
         let is_reliable = |id: &NodeId| {
-            it.isr.contains(id)
+            old_isr.contains(id)
                 && image.broker(*id).is_some_and(|broker| broker.is_active())
                 && !self.stops.has(*id)
         };
         let better = |than| {
-            it.replicas.iter().copied().filter(is_reliable).filter(move |id| rank(*id) < rank(than))
+            replicas.iter().copied().filter(is_reliable).filter(move |id| rank(*id) < rank(than))
         };
         // A reassignment can complete at any time, which swaps these replicas for those it removes.
-        let joining = it.adding_replicas.iter().filter(|id| !it.isr.contains(id)).count();
+        let joining = adding_replicas.iter().filter(|id| !old_isr.contains(id)).count();
         let leaves = |leader, id| {
-            let leaving = better(id).filter(|id| it.removing_replicas.contains(id)).count();
+            let leaving = better(id).filter(|id| removing_replicas.contains(id)).count();
             rank(id) >= Rank::Impaired
-                && better(id).count() - leaving.saturating_sub(joining) >= min_isr.max(2)
+                && better(id).count() - leaving.saturating_sub(joining) >= kept_min
                 && (self.may_remove)(leader, id)
         };
-        let cause = image.replica_demotion(it.leader, it).map(|it| it.cause);
+        let cause = image.replica_demotion(old_leader, partition).map(|it| it.cause);
         let can_follow = !matches!(cause, Some(Cause::Leaders | Cause::Metadata));
-        let successor =
-            better(it.leader).filter(|id| can_follow || leaves(*id, it.leader)).min_by_key(|id| {
+        let successor = better(old_leader)
+            .filter(|id| can_follow || leaves(*id, old_leader))
+            .min_by_key(|id| {
                 let load = self.loads.get(id).copied().unwrap_or_default();
-                (rank(*id), image.condition(*id, key), it.replicas.first() != Some(id), load)
+                (rank(*id), image.condition(*id, key), replicas.first() != Some(id), load)
             });
-        let (leader, mut isr) = (successor.unwrap_or(it.leader), it.isr.clone());
+        let (leader, mut isr) = (successor.unwrap_or(old_leader), old_isr.clone());
         isr.retain(|id| *id == leader || !leaves(leader, *id));
+        assert!(
+            isr.len() >= kept_min.min(old_isr.len()),
+            "a demotion leaves min.insync.replicas in the ISR, and at least two"
+        );
         if let Some(successor) = successor {
+            assert!(isr.contains(&successor), "a demotion elects only a member of the ISR");
             let load = self.loads.entry(successor).or_default();
-            *load = (load.0 + 1, load.1 + 1);
+            load.in_topic += 1;
+            load.gained += 1;
         }
-        (successor.is_some() || isr != it.isr).then_some((leader, isr))
+        (successor.is_some() || isr != *old_isr).then_some((leader, isr))
     }
 }

@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, NodeId, SortedMap};
 use metadata::Image;
-use protocol::health::{HealthReport, REPORT_INTERVAL, STALL_TIMEOUT};
+use protocol::health::{HealthReport, Observer, REPORT_INTERVAL, STALL_TIMEOUT};
 
 /// A report is evidence until the next one is this late.
 pub(super) const LATENESS_MAX: Duration = Duration::from_secs(1);
@@ -20,12 +20,13 @@ struct Heartbeat {
 #[derive(Debug)]
 pub(super) struct Evidence {
     activated_at: Instant,
+    observer: Observer,
     latest: SortedMap<NodeId, Heartbeat>,
 }
 
 impl Evidence {
     pub(super) fn new(now: Instant) -> Self {
-        Self { activated_at: now, latest: SortedMap::new() }
+        Self { activated_at: now, observer: Observer::new(now), latest: SortedMap::new() }
     }
 
     pub(super) fn record(
@@ -41,8 +42,10 @@ impl Evidence {
         self.latest.insert(broker, Heartbeat { epoch, at, returned_at, report });
     }
 
-    /// Forgets replaced processes, and fenced brokers that do not report.
-    pub(super) fn retain_registered(&mut self, image: &Image) {
+    /// Forgets replaced processes, and fenced brokers that do not report. Call it before each
+    /// judgement.
+    pub(super) fn refresh(&mut self, now: Instant, image: &Image) {
+        self.observer.run(now);
         self.latest.retain(|id, it| {
             let broker = image.broker(*id).filter(|broker| broker.epoch == it.epoch);
             broker.is_some_and(|broker| !broker.fenced || it.report.is_some())
@@ -52,6 +55,11 @@ impl Evidence {
     /// For how long this controller has been active.
     pub(super) fn tenure(&self, now: Instant) -> Duration {
         now.since(self.activated_at)
+    }
+
+    /// The time since this controller's last pause, or `None` if it has had none.
+    pub(super) fn since_pause(&self, now: Instant) -> Option<Duration> {
+        Some(self.observer.awake_for(now)).filter(|it| *it < self.tenure(now))
     }
 
     /// Whether every broker that sends heartbeats also reports.
@@ -77,8 +85,13 @@ impl Evidence {
         now.since(self.latest.get(&broker).map_or(self.activated_at, |it| it.at))
     }
 
-    /// By how much the broker's next heartbeat is overdue.
-    pub(super) fn lateness(&self, now: Instant, broker: NodeId) -> Duration {
+    /// The part of a heartbeat's lateness that no pause of this controller explains.
+    pub(super) fn overdue(&self, now: Instant, broker: NodeId) -> Duration {
+        self.lateness(now, broker).min(self.observer.awake_for(now))
+    }
+
+    /// By how much the broker's next heartbeat is late.
+    fn lateness(&self, now: Instant, broker: NodeId) -> Duration {
         let interval = self.report(broker).map_or(REPORT_INTERVAL, |it| it.interval);
         self.silence(now, broker).saturating_sub(interval)
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use base::{Duration, NodeId, SortedMap, Uuid};
-use metadata::{Broker, Cause, DEMOTED_DIRECTORIES_MAX};
+use metadata::{Broker, Cause, DEMOTED_DIRECTORIES_MAX, Rank, Retest};
 
 const NAMED_MAX: usize = 4;
 
@@ -15,6 +15,19 @@ pub(super) struct Finding {
     /// Empty for the whole broker.
     pub(super) directories: Vec<Uuid>,
     pub(super) evidence: String,
+    pub(super) retest: Option<Retest>,
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// Why the evidence of a finding may not show a fault of that broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// Nothing shows that clients are affected.
+    NoHarm,
+    /// The wait is only long enough if it counts from before the end of a general outage.
+    Outage,
+    /// The broker's load can explain it.
+    Load,
 }
 
 /// The observations of one subject. It is displayed as the observers that complain.
@@ -26,9 +39,14 @@ pub(super) struct Tally {
     pub(super) wait: Duration,
 }
 
+/// Orders causes from the mildest on. Silence explains every other.
+pub(super) fn severity(cause: Cause) -> (Rank, bool) {
+    (cause.rank(), cause == Cause::Silent)
+}
+
 impl Finding {
     pub(super) fn new(cause: Cause, evidence: String) -> Self {
-        Self { cause, directories: Vec::new(), evidence }
+        Self { cause, directories: Vec::new(), evidence, retest: None, doubt: None }
     }
 
     /// Limits it to these directories, if they are few and the broker has others.

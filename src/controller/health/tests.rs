@@ -1,8 +1,8 @@
 //! Reports go in, and verdicts and partition changes come out.
 
 use base::{PartitionIndex, Uuid};
-use metadata::{Cause, Provenance, ids_of};
-use protocol::health::{AckTime, DirectoryProgress, REPORT_INTERVAL};
+use metadata::{Cause, Provenance, Remedy, ids_of};
+use protocol::health::{AckTime, DirectoryProgress, ListenerProbe, REPORT_INTERVAL};
 use protocol::{BrokerRegistrationChangeRecord, ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
@@ -86,13 +86,56 @@ impl World {
         self.run(seconds, |id, time, it| it.shard_stall = time * u32::from(brokers.contains(&id)));
     }
 
+    /// Brokers 1 and 2 time broker 3, which has this traffic.
+    fn time_third(&mut self, seconds: u32, (times, fastest, traffic): ([i32; 2], i32, u32)) {
+        self.run(seconds, |id, _, it| {
+            it.traffic = if id == 3 { traffic } else { 100 };
+            it.followers
+                .extend(times.get(id as usize - 1).map(|time| ack_of_third(*time, fastest)));
+        });
+    }
+
+    /// No probe reaches the `closed` brokers. `idle` gives a broker's time without clients, from
+    /// the time since this call.
+    fn close(&mut self, seconds: u32, closed: &[i32], idle: fn(Duration) -> Option<Duration>) {
+        self.run(seconds, |id, failure, it| {
+            let others = closed.iter().filter(|it| **it != id);
+            let probe = |id: &i32| ListenerProbe { node: NodeId(*id), name: "L".into(), failure };
+            it.listeners = others.map(probe).collect();
+            it.idle_listeners.extend(idle(failure).map(|idle| ("L".to_owned(), idle)));
+        });
+    }
+
+    fn replace_controller(&mut self) {
+        let last_epoch = self.image.provenance().last_epoch + 1;
+        self.image.set_provenance(Provenance { last_epoch, ..Default::default() });
+        self.health = BrokerHealth::new(self.now, &self.params, &self.image, last_epoch);
+    }
+
+    fn lift(&mut self, broker: i32) -> bool {
+        let proposal = self.health.lift(&self.image, NodeId(broker));
+        self.image = after(&self.image, &proposal.records);
+        proposal.response
+    }
+
     fn verdicts(&self) -> Vec<(i32, Cause, bool)> {
-        self.image.demotions().map(|it| (it.broker.0, it.cause, it.is_enforced)).collect()
+        self.image.demotions().map(|it| (it.broker.0, it.cause, it.is_enforced())).collect()
     }
 
     fn state(&self, index: i32) -> (i32, Vec<i32>) {
         let it = self.image.partition(TOPIC, PartitionIndex(index)).unwrap();
         (it.leader.0, ids_of(&it.isr))
+    }
+}
+
+fn ack_of_third(time: i32, fastest: i32) -> AckTime {
+    AckTime {
+        node: NodeId(3),
+        directory: directory(3),
+        is_synced: false,
+        time: millis(time),
+        is_pending: false,
+        fastest: millis(fastest),
     }
 }
 
@@ -121,7 +164,7 @@ fn no_broker_is_demoted_in_a_common_outage_or_for_being_the_last_to_recover() {
     world.run(22, |id, time, it| {
         it.shard_stall = time * u32::from(id == 1 || id <= 3 && time.as_secs() < 20);
     });
-    assert_eq!(world.verdicts(), []);
+    assert_eq!(world.verdicts(), [(1, Cause::Shard, false)]);
     world.stall(6, &[1, 2]);
     assert_eq!(world.verdicts(), [(1, Cause::Shard, true), (2, Cause::Shard, true)]);
     world.stall(6, &[3]);
@@ -150,7 +193,8 @@ fn a_stalled_directory_demotes_only_its_replicas() {
             ..Default::default()
         });
         world.run(6, |id, stall, it| {
-            let progress = DirectoryProgress { id: stalled, path: "/d".into(), stall };
+            let read_stall = Duration::ZERO;
+            let progress = DirectoryProgress { id: stalled, path: "/d".into(), stall, read_stall };
             it.directories.extend((id == 1).then_some(progress));
         });
         let description = world.image.demotions().next().unwrap().to_string();
@@ -162,30 +206,141 @@ fn a_stalled_directory_demotes_only_its_replicas() {
 #[test]
 fn a_follower_is_slow_only_by_comparison_with_its_past_and_its_peers_at_the_same_load() {
     // Broker 3's time as brokers 1 and 2 see it, the fastest follower's, and its traffic.
+    // The result is whether it is demoted, if it is named.
     let cases = [
-        ("it has slowed down", ([2, 2], 2, 100), ([300, 300], 2, 100), true),
-        ("it is distant", ([300, 300], 2, 100), ([300, 300], 2, 100), false),
-        ("all are slow", ([2, 2], 2, 100), ([300, 300], 200, 100), false),
-        ("one link is slow", ([2, 2], 2, 100), ([300, 2], 2, 100), false),
-        ("its load has risen", ([2, 2], 2, 20), ([300, 300], 2, 100), false),
-        ("it is the busiest", ([2, 2], 2, 900), ([300, 300], 2, 900), false),
+        ("it has slowed down", ([2, 2], 2, 100), ([300, 300], 2, 100), Some(true)),
+        ("it is distant", ([300, 300], 2, 100), ([300, 300], 2, 100), None),
+        ("all are slow", ([2, 2], 2, 100), ([300, 300], 200, 100), None),
+        ("one link is slow", ([2, 2], 2, 100), ([300, 2], 2, 100), None),
+        ("its load has risen", ([2, 2], 2, 20), ([300, 300], 2, 100), Some(false)),
+        ("it has always been the busiest", ([2, 2], 2, 900), ([300, 300], 2, 900), Some(true)),
     ];
-    for (case, before, later, is_slow) in cases {
+    for (case, before, later, is_demoted) in cases {
         let mut world = World::new(3, 2, &[]);
-        for (times, fastest, traffic) in [before, later] {
-            world.run(30, |id, _, it| {
-                it.traffic = if id == 3 { traffic } else { 100 };
-                it.followers.extend(times.get(id as usize - 1).map(|time| AckTime {
-                    node: NodeId(3),
-                    directory: directory(3),
-                    time: millis(*time),
-                    is_pending: false,
-                    fastest: millis(fastest),
-                }));
+        world.time_third(30, before);
+        world.time_third(30, later);
+        let expected = Vec::from_iter(is_demoted.map(|it| (3, Cause::Slow, it)));
+        assert_eq!(world.verdicts(), expected, "{case}");
+    }
+}
+
+#[test]
+fn saturated_shards_excuse_only_the_complaints_of_their_leaders() {
+    for (saturated, is_demoted) in [(&[1][..], true), (&[1, 2], false)] {
+        let mut world = World::new(4, 2, &[]);
+        for time in [2, 300] {
+            world.run(20, |id, _, it| match id {
+                3 => it.saturated_leaders = saturated.iter().copied().map(NodeId).collect(),
+                _ => it.followers.push(ack_of_third(time, 2)),
             });
         }
-        assert_eq!(world.verdicts(), vec![(3, Cause::Slow, true); is_slow.into()], "{case}");
+        assert_eq!(world.verdicts(), [(3, Cause::Slow, is_demoted)]);
     }
+}
+
+#[test]
+fn synced_partitions_are_compared_only_with_their_own_past() {
+    let mut world = World::new(3, 2, &[]);
+    for (synced_time, expected) in [(None, 0), (Some(60), 0), (Some(500), 1)] {
+        world.run(20, |id, _, it| {
+            let synced =
+                synced_time.map(|time| AckTime { is_synced: true, ..ack_of_third(time, 5) });
+            it.followers.extend(synced.into_iter().chain([ack_of_third(1, 1)]).filter(|_| id != 3));
+        });
+        assert_eq!(world.verdicts(), vec![(3, Cause::Slow, true); expected], "{synced_time:?}");
+    }
+}
+
+#[test]
+fn a_new_controller_tests_a_distant_broker_against_its_own_earlier_times() {
+    let mut world = World::new(3, 2, &[]);
+    world.time_third(20, ([100, 100], 2, 100));
+    world.time_third(20, ([900, 900], 2, 100));
+    world.replace_controller();
+    world.time_third(30, ([900, 900], 2, 100));
+    assert_eq!(world.verdicts(), [(3, Cause::Slow, true)]);
+    world.time_third(16, ([100, 100], 2, 100));
+    assert_eq!(world.verdicts(), []);
+}
+
+#[test]
+fn a_controller_that_keeps_pausing_still_finds_a_slow_broker() {
+    let mut world = World::new(3, 2, &[]);
+    world.time_third(20, ([2, 2], 2, 100));
+    for _ in 0..8 {
+        world.now = world.now + Duration::from_millis(2_000);
+        world.image =
+            after(&world.image, &world.health.poll(world.now, &world.params, &world.image));
+        // The first report has waited since before the pause.
+        world.run(1, |id, since, it| {
+            let time = if since == REPORT_INTERVAL { 2 } else { 1_300 };
+            it.followers.extend((id != 3).then(|| ack_of_third(time, 2)));
+        });
+    }
+    assert_eq!(world.verdicts(), [(3, Cause::Slow, true)]);
+}
+
+#[test]
+fn a_closed_listener_only_moves_leaders_and_only_if_no_client_arrives() {
+    type Idle = fn(Duration) -> Option<Duration>;
+    let cases: [(&str, &[i32], Idle, &[Remedy]); 5] = [
+        ("nobody reaches it", &[1], Some, &[Remedy::Drain]),
+        ("clients reach it", &[1], |_| Some(Duration::ZERO), &[]),
+        ("it runs release 0.4.0", &[1], |_| None, &[Remedy::Report]),
+        ("nobody reaches two", &[1, 2], Some, &[Remedy::Report; 2]),
+        ("clients reach all", &[1, 2, 3], |_| Some(Duration::ZERO), &[]),
+    ];
+    for (case, closed, idle, expected) in cases {
+        let mut world = World::new(3, 2, &[&[1, 2, 3]]);
+        world.close(20, closed, idle);
+        assert_eq!(Vec::from_iter(world.image.demotions().map(|it| it.remedy)), expected, "{case}");
+        let leader = if expected == [Remedy::Drain] { 2 } else { 1 };
+        assert_eq!(world.state(0), (leader, vec![1, 2, 3]), "{case}");
+        assert!(crate::balance_leaders(&world.params, &world.image).records.is_empty(), "{case}");
+    }
+}
+
+#[test]
+fn a_broker_that_is_down_counts_against_the_limit() {
+    let mut world = World::new(4, 2, &[]);
+    world.image = image_with_brokers(&[1, 2, 3, 4].map(|id| (id, None, id == 4)));
+    world.stall(6, &[2, 3]);
+    assert_eq!(world.verdicts(), [(2, Cause::Shard, true), (3, Cause::Shard, false)]);
+}
+
+#[test]
+fn a_disk_that_hangs_for_reads_is_only_named() {
+    let mut world = World::new(3, 2, &[]);
+    world.run(6, |id, read_stall, it| {
+        let (path, stall) = ("/d".into(), Duration::ZERO);
+        let progress = DirectoryProgress { id: directory(1), path, stall, read_stall };
+        it.directories.extend((id == 1).then_some(progress));
+    });
+    let description = world.image.demotions().next().unwrap().to_string();
+    let expected = "broker 1 is unhealthy but not demoted (disk): reads waited 5.0 s for /d";
+    assert_eq!(description, expected);
+}
+
+#[test]
+fn a_lifted_demotion_is_a_report_under_every_controller_until_the_fault_worsens() {
+    let mut world = World::new(3, 2, &[]);
+    world.close(6, &[1], Some);
+    assert_eq!([world.lift(1), world.lift(2)], [true, false]);
+    world.replace_controller();
+    world.close(30, &[1], Some);
+    assert_eq!(world.verdicts(), [(1, Cause::Listener, false)]);
+    world.stall(6, &[1]);
+    assert_eq!(world.verdicts(), [(1, Cause::Shard, true)]);
+}
+
+#[test]
+fn lifting_the_demotion_of_a_slow_broker_makes_its_times_usual() {
+    let mut world = World::new(3, 2, &[]);
+    world.time_third(20, ([2, 2], 2, 100));
+    world.time_third(20, ([300, 300], 2, 100));
+    assert!(world.lift(3));
+    world.time_third(30, ([300, 300], 2, 100));
+    assert_eq!(world.verdicts(), []);
 }
 
 #[test]

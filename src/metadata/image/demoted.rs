@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{NodeId, SortedMap};
 
 use super::Image;
-use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank};
+use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank, Retest};
 use crate::{Configs, Partition, Resource, ResourceType};
 
 const MAINTENANCE_PREFIX: &str = "__corelane_maintenance_";
@@ -36,7 +36,7 @@ impl Image {
 
     /// The enforced demotion of a broker, or of some of its directories.
     pub fn demotion(&self, broker: NodeId) -> Option<&Demotion> {
-        self.demotions.unhealthy.get(&broker).filter(|it| it.is_enforced && self.is_current(it))
+        self.demotions.unhealthy.get(&broker).filter(|it| it.is_enforced() && self.is_current(it))
     }
 
     /// The enforced demotion that covers a broker's replica of `partition`.
@@ -61,8 +61,7 @@ impl Image {
     /// How fit a broker's replica is.
     pub fn rank(&self, broker: NodeId, partition: &Partition) -> Rank {
         match self.replica_demotion(broker, partition) {
-            Some(it) if it.cause.replicates() => Rank::Impaired,
-            Some(_) => Rank::Stalled,
+            Some(it) => it.rank(),
             None if self.is_in_maintenance(broker) => Rank::InMaintenance,
             None => Rank::Healthy,
         }
@@ -83,8 +82,13 @@ impl Image {
             let mut entries = value.map_or("", |it| it).split(',');
             let all = Arc::make_mut(&mut self.demotions);
             all.controller_epoch = entries.next().and_then(|it| it.parse().ok()).unwrap_or(0);
-            let entries = entries.filter_map(Demotion::parse).take(DEMOTIONS_MAX);
-            all.unhealthy = entries.map(|it| (it.broker, it)).collect();
+            let demotions = entries.clone().filter_map(Demotion::parse).take(DEMOTIONS_MAX);
+            all.unhealthy = demotions.map(|it| (it.broker, it)).collect();
+            for (broker, retest) in entries.filter_map(Retest::parse) {
+                if let Some(demotion) = all.unhealthy.get_mut(&broker) {
+                    demotion.retest = Some(retest);
+                }
+            }
         } else if let Some(page) = resource.name.strip_prefix(MAINTENANCE_PREFIX)
             && let Some(id) = page.strip_suffix("_0")
             && let Some(broker) = id.parse().ok().map(NodeId).filter(|it| it.to_string() == id)

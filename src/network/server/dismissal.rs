@@ -1,4 +1,7 @@
-//! Closes the connections of clients that other brokers would serve better (decision 0088).
+//! Closes the connections of clients that other brokers would serve better, and notes on which
+//! listeners clients arrive (decision 0088).
+
+use std::sync::Arc;
 
 use base::{Duration, Instant, Token};
 use io_api::Effects;
@@ -9,7 +12,37 @@ use crate::ApiDescriptor;
 /// The client ids of the commands and the console, with which an operator examines the broker.
 const TOOL_PREFIX: &str = "corelane";
 
+/// One bit for each listener on which an application has sent a request. Listeners with high
+/// numbers share the last one.
+#[derive(Debug, Default)]
+pub(super) struct UsedListeners(u64);
+
+impl UsedListeners {
+    /// The console runs on the brokers, so a tool's request does not show that clients get through.
+    #[inline]
+    pub(super) fn add(&mut self, listener: u16, client_id: Option<&str>) {
+        if !self.contains(listener) && !client_id.is_some_and(|it| it.starts_with(TOOL_PREFIX)) {
+            self.0 |= Self::bit(listener);
+        }
+    }
+
+    fn contains(&self, listener: u16) -> bool {
+        self.0 & Self::bit(listener) != 0
+    }
+
+    fn bit(listener: u16) -> u64 {
+        1 << listener.min(63)
+    }
+}
+
 impl<S: Default> Server<S> {
+    /// The listeners on which applications have sent requests since the previous call.
+    pub fn take_used_listeners(&mut self) -> Vec<Arc<str>> {
+        let used = std::mem::take(&mut self.used_listeners);
+        let all = (0..).zip(self.settings.listeners.iter());
+        all.filter(|(number, _)| used.contains(*number)).map(|(_, name)| Arc::clone(name)).collect()
+    }
+
     /// Closes the connections of all applications.
     pub fn dismiss_clients<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
         let is_tool = |id: &str| id.starts_with(TOOL_PREFIX);

@@ -1,10 +1,10 @@
 //! DescribeQuorum, which can also ask for a safe stop (decision 0077), for the replicas of offline
-//! partitions (decision 0082), or for the unhealthy brokers (decision 0088).
+//! partitions (decision 0082), for the unhealthy brokers, or to lift a demotion (decision 0088).
 
 use acl::{Operation, Resource};
 use controller::{ApiError, Proposal};
 use protocol::clocks::ClockSkew;
-use protocol::health::UnhealthyBrokers;
+use protocol::health::{Lift, UnhealthyBrokers};
 use protocol::replica_logs::OfflinePartition;
 use protocol::safe_stop::StopRequest;
 use protocol::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
@@ -28,6 +28,14 @@ pub(super) fn as_active(
         });
         OfflinePartition::write(&found, &mut response.unknown_tags);
     }
+    if let Some(Lift { broker, .. }) = Lift::read(&request.unknown_tags) {
+        if !cx.access().allows_cluster(Operation::Alter) {
+            return Err(ApiError::plain(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        }
+        let proposal = cx.active.health().lift(cx.driver.timeline().applied(), broker);
+        Lift { broker, is_lifted: proposal.response }.write(&mut response.unknown_tags);
+        return Ok(Proposal::new(proposal.records, response));
+    }
     let Some(stop) = validated(&cx.local(), request).map_err(ApiError::plain)? else {
         if UnhealthyBrokers::read(&request.unknown_tags).is_some() {
             let all = cx.image().demotions().map(ToString::to_string);
@@ -50,8 +58,8 @@ pub(super) fn as_standby(
 ) -> DescribeQuorumResponse {
     let response = describe::quorum(cx, request, version);
     match validated(cx, request) {
-        Ok(None) => response,
-        Ok(Some(_)) => {
+        Ok(None) if Lift::read(&request.unknown_tags).is_none() => response,
+        Ok(_) => {
             DescribeQuorumResponse { error_code: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..response }
         }
         Err(error_code) => DescribeQuorumResponse { error_code, ..Default::default() },

@@ -9,15 +9,15 @@ mod tests;
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, NodeId, ShardId, Token, millis};
+use base::{Duration, Instant, NodeId, ShardId, SortedMap, Token, millis};
 use io_api::{Effects, SocketEffect};
 use metadata::Image;
 use protocol::deposition::Deposition;
 use protocol::health::{
-    DemotionMode, DirectoryProgress, HealthReport, OBSERVER_PAUSE, PEER_TIMEOUT, REPORT_INTERVAL,
+    DemotionMode, DirectoryProgress, HealthReport, Observer, PEER_TIMEOUT, REPORT_INTERVAL,
     STALL_TIMEOUT,
 };
-use shard_messages::{HealthCheck, Message, Request, ShardHealth};
+use shard_messages::{DirectoryWaits, HealthCheck, Message, Request, ShardHealth};
 
 pub(crate) use self::probes::ListenerProbes;
 use crate::params::QuorumParams;
@@ -42,6 +42,13 @@ pub(crate) struct Situation<'a> {
     pub(crate) deposition: Option<&'a Arc<Deposition>>,
 }
 
+/// The partitions that have received records from one leader since the last report.
+#[derive(Clone, Copy, Debug, Default)]
+struct Followed {
+    all: u32,
+    on_saturated_shards: u32,
+}
+
 #[derive(Debug)]
 pub(crate) struct HealthMonitor {
     /// The parts of a report that never change.
@@ -52,10 +59,13 @@ pub(crate) struct HealthMonitor {
     /// When each data shard got the check to which it has not replied.
     awaited: Vec<Option<Instant>>,
     collected: ShardHealth,
+    followed: SortedMap<NodeId, Followed>,
+    /// When each listener last had a request from an application.
+    used_at: SortedMap<Arc<str>, Instant>,
     checked_at: Instant,
+    reported_at: Instant,
     is_collecting: bool,
-    /// Since when this shard has run without a pause.
-    awake_since: Instant,
+    observer: Observer,
     /// When a controller's host last refused a connection.
     refused_at: Instant,
     /// When a follower last acknowledged records. It would not if this broker had been fenced.
@@ -75,6 +85,7 @@ pub(crate) fn empty_report(params: &QuorumParams) -> HealthReport {
         id: *id,
         path: path.display().to_string(),
         stall: Duration::ZERO,
+        read_stall: Duration::ZERO,
     });
     HealthReport {
         lag_time: millis(config.simple.replica_lag_time_max_ms)
@@ -100,9 +111,12 @@ impl HealthMonitor {
             probes: ListenerProbes::new(config),
             awaited: vec![None; params.data_shards.into()],
             collected: ShardHealth::default(),
+            followed: SortedMap::new(),
+            used_at: SortedMap::new(),
             checked_at: Instant::ZERO,
+            reported_at: Instant::ZERO,
             is_collecting: false,
-            awake_since: Instant::ZERO,
+            observer: Observer::default(),
             refused_at: Instant::ZERO,
             followed_at: Instant::ZERO,
             silent_peers: Vec::new(),
@@ -122,14 +136,19 @@ impl HealthMonitor {
 
     pub(crate) fn on_reply(&mut self, shard: ShardId, health: ShardHealth) {
         self.awaited[usize::from(shard.0)] = None;
+        for (leader, partitions) in health.followed {
+            let followed = self.followed.entry(leader).or_default();
+            followed.all += partitions;
+            followed.on_saturated_shards += if health.is_saturated { partitions } else { 0 };
+        }
+        self.used_at.extend(health.used_listeners.into_iter().map(|it| (it, self.checked_at)));
         let all = &mut self.collected;
-        all.is_saturated |= health.is_saturated;
         all.has_abandoned |= health.has_abandoned;
         all.traffic_bytes += health.traffic_bytes;
         all.leaders.extend(health.leaders);
         all.followers.extend(health.followers);
-        all.stalls.resize(self.template.directories.len(), Duration::ZERO);
-        all.stalls.iter_mut().zip(health.stalls).for_each(|(all, one)| *all = one.max(*all));
+        all.directories.resize(self.template.directories.len(), DirectoryWaits::default());
+        all.directories.iter_mut().zip(health.directories).for_each(|(all, one)| all.merge(one));
     }
 
     /// When [`Self::poll`] is due.
@@ -148,9 +167,7 @@ impl HealthMonitor {
         if now < self.next_timer() && !is_complete {
             return None;
         }
-        if now.since(self.checked_at) > OBSERVER_PAUSE {
-            self.awake_since = now;
-        }
+        self.observer.run(now);
         if std::mem::take(&mut self.is_collecting) {
             return Some(self.report(now, situation));
         }
@@ -207,9 +224,11 @@ impl HealthMonitor {
         self.silent_peers =
             all.leaders.iter().filter(|it| it.1 >= PEER_TIMEOUT).map(|it| it.0).collect();
         self.update_abandoned(now, all.has_abandoned);
+        let elapsed = now.since(std::mem::replace(&mut self.reported_at, now)).max(REPORT_INTERVAL);
         let mut report = HealthReport {
-            is_saturated: all.is_saturated,
-            traffic: (all.traffic_bytes as f32 / 1024.0 / REPORT_INTERVAL.as_secs_f32()) as u32,
+            saturated_leaders: self.take_saturated_leaders(),
+            idle_listeners: self.idle_listeners(now, situation.image),
+            traffic: (all.traffic_bytes as f32 / 1024.0 / elapsed.as_secs_f32()) as u32,
             shard_stall: self.observed(now, self.awaited.iter().flatten().min().copied()),
             metadata_stall: self.observed(now, situation.waiting_since),
             leaders: all.leaders,
@@ -217,8 +236,27 @@ impl HealthMonitor {
             listeners: self.probes.results(|since| self.observed(now, since)),
             ..self.template.clone()
         };
-        report.directories.iter_mut().zip(all.stalls).for_each(|(it, stall)| it.stall = stall);
+        for (directory, waits) in report.directories.iter_mut().zip(all.directories) {
+            // One shard's records can wait for another's sync, so only the whole node can tell.
+            directory.stall = waits.records.min(waits.disk.writes);
+            directory.read_stall = waits.disk.reads;
+        }
         report
+    }
+
+    /// A leader reports the time of its median partition, which saturated shards explain only if
+    /// they have half of the partitions.
+    fn take_saturated_leaders(&mut self) -> Vec<NodeId> {
+        let all = std::mem::take(&mut self.followed).into_iter();
+        all.filter(|(_, it)| 2 * it.on_saturated_shards >= it.all).map(|(id, _)| id).collect()
+    }
+
+    fn idle_listeners(&mut self, now: Instant, image: &Image) -> Vec<(String, Duration)> {
+        let names = self.probes.own_client_listeners(image);
+        self.used_at.retain(|name, _| names.contains(name));
+        let idle =
+            |name: &Arc<str>| self.used_at.get(name).map_or(Duration::MAX, |at| now.since(*at));
+        names.iter().map(|name| (name.to_string(), idle(name))).collect()
     }
 
     fn update_abandoned(&mut self, now: Instant, is_reported: bool) {
@@ -237,6 +275,6 @@ impl HealthMonitor {
 
     /// The length of a wait, without the part that precedes a pause of this shard.
     fn observed(&self, now: Instant, since: Option<Instant>) -> Duration {
-        now.since(since.unwrap_or(now).max(self.awake_since))
+        now.since(since.unwrap_or(now)).min(self.observer.awake_for(now))
     }
 }

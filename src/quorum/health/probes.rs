@@ -1,18 +1,20 @@
-//! Watches the listeners that replication does not use, on the next few brokers by id.
+//! Watches the listeners that replication does not use, on the next few brokers in a ring.
 //!
 //! A probe is a TCP connection without payload. A failure counts only if an earlier probe has
 //! succeeded, because brokers need not be able to reach each other's client listeners.
 
 use std::sync::Arc;
 
-use base::{Duration, HostPort, Instant, NodeId, SortedMap, Token};
+use base::{CompactSort, Duration, HostPort, Instant, NodeId, SortedMap, Token};
 use config::BrokerConfig;
 use io_api::{Effects, IoResult, SocketEffect, SocketId};
-use metadata::{Cause, Image};
+use metadata::{Broker, Image, Retest};
 use protocol::health::ListenerProbe;
 use shard_messages::Message;
 
 const WATCHED_BROKERS: usize = 3;
+/// Half the circumference of the ring, which only has to exceed the number of brokers.
+const RING_HALF: usize = 1 << 20;
 const INTERVAL: Duration = Duration::from_secs(3);
 /// The interval grows with the length of a failure, up to this.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -71,25 +73,27 @@ impl ListenerProbes {
         }
     }
 
+    /// The listeners of this broker that others watch.
+    pub(super) fn own_client_listeners(&self, image: &Image) -> Vec<Arc<str>> {
+        let endpoints = image.broker(self.node).into_iter().flat_map(|it| &it.endpoints);
+        let names = endpoints.map(|it| Arc::clone(&it.name));
+        names.filter(|name| **name != *self.inter_broker_listener).collect()
+    }
+
     /// Starts the probes that are due.
     pub(super) fn advance(&mut self, now: Instant, image: &Image, effects: &mut Effects<Message>) {
         let mut previous = std::mem::take(&mut self.targets);
-        let (node, active) = (self.node, || image.alive_brokers().filter(|it| it.is_active()));
-        let ring = active().filter(|it| it.id > node).chain(active().filter(|it| it.id < node));
-        // A finding needs two observers.
-        let count = if active().count() > 2 { WATCHED_BROKERS } else { 0 };
-        for broker in ring.take(count) {
-            // No follower fetches from such a broker, so only a probe can show its recovery.
-            let is_unused =
-                image.demotion(broker.id).is_some_and(|it| it.cause == Cause::Followers);
+        for broker in watched_by(self.node, image) {
+            let retest = image.demotion(broker.id).and_then(|it| it.retest.as_ref());
             for endpoint in &broker.endpoints {
-                let is_replication = *endpoint.name == *self.inter_broker_listener;
-                if is_replication && !is_unused {
+                if *endpoint.name == *self.inter_broker_listener {
                     continue;
                 }
                 let key = (broker.id, broker.epoch, Arc::clone(&endpoint.name));
                 let mut target = previous.remove(&key).unwrap_or_default();
-                target.is_verified |= is_replication;
+                // The demotion says that it was reachable, even if either broker has restarted.
+                target.is_verified |=
+                    matches!(retest, Some(Retest::Listener(name)) if **name == *endpoint.name);
                 if target.probe_at <= now && self.in_flight.len() < IN_FLIGHT_MAX {
                     target.schedule(now);
                     let to = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
@@ -116,6 +120,28 @@ impl ListenerProbes {
         });
         results.collect()
     }
+}
+
+/// The brokers that follow `node` in a ring over which each rack is spread evenly. The witnesses of
+/// a broker are therefore in different racks, and one rack's lost route cannot convict it.
+pub(super) fn watched_by(node: NodeId, image: &Image) -> Vec<&Broker> {
+    let mut racks = SortedMap::<Option<&str>, Vec<&Broker>>::new();
+    for broker in image.alive_brokers().filter(|it| it.is_active() || it.id == node) {
+        racks.entry(broker.rack.as_deref()).or_default().push(broker);
+    }
+    let mut ring = Vec::new();
+    for (rack, brokers) in racks.values().enumerate() {
+        for (index, broker) in brokers.iter().enumerate() {
+            let angle = (2 * index + 1) * RING_HALF / brokers.len();
+            ring.push((angle, rack, broker.id));
+        }
+    }
+    ring.compact_sort();
+    let Some(own) = ring.iter().position(|(.., id)| *id == node) else { return Vec::new() };
+    let next = ring[own + 1..].iter().chain(&ring[..own]).take(WATCHED_BROKERS);
+    // A finding needs two observers, but one is enough to see that a fault has not ended.
+    let next = next.filter(|(.., id)| ring.len() > 2 || image.demotion(*id).is_some());
+    next.filter_map(|(.., id)| image.broker(*id)).map(Arc::as_ref).collect()
 }
 
 impl Target {

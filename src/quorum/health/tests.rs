@@ -60,3 +60,31 @@ fn a_reply_holds_until_the_shard_withdraws_it_or_is_stuck() {
         assert_eq!(ended_after, Some(expected), "{reply:?}");
     }
 }
+
+#[test]
+fn the_witnesses_of_a_broker_are_in_all_racks() {
+    let mut image = Image::default();
+    for broker_id in 1..=9 {
+        let rack = Some(format!("zone{}", (broker_id - 1) / 3).into());
+        let record =
+            protocol::RegisterBrokerRecord { broker_id, rack, fenced: false, ..Default::default() };
+        image.replay(&record.into()).unwrap();
+    }
+    for target in image.brokers().keys() {
+        let witnesses = image.brokers().values().filter(|witness| {
+            probes::watched_by(witness.id, &image).iter().any(|it| it.id == *target)
+        });
+        assert_eq!(base::SortedSet::from_iter(witnesses.map(|it| &it.rack)).len(), 3, "{target}");
+    }
+}
+
+#[test]
+fn saturated_shards_excuse_only_the_leaders_of_their_own_partitions() {
+    let mut monitor = HealthMonitor::new(&params());
+    let shards = [(true, [(2, 1), (3, 4)]), (false, [(2, 62), (3, 4)]), (false, [(2, 1), (4, 1)])];
+    for (is_saturated, followed) in shards {
+        let followed = followed.map(|(leader, partitions)| (NodeId(leader), partitions)).into();
+        monitor.on_reply(ShardId(0), ShardHealth { is_saturated, followed, ..Default::default() });
+    }
+    assert_eq!(monitor.take_saturated_leaders(), [NodeId(3)]);
+}

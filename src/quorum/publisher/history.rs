@@ -19,12 +19,12 @@ pub(super) fn between(
         }
     }
     let is_demoted =
-        |image: &Image, id| image.demotions().any(|it| it.broker == id && it.is_enforced);
-    for it in new.demotions().filter(|it| it.is_enforced && !is_demoted(old, it.broker)) {
+        |image: &Image, id| image.demotions().any(|it| it.broker == id && it.is_enforced());
+    for it in new.demotions().filter(|it| it.is_enforced() && !is_demoted(old, it.broker)) {
         let reason = format!("{}: {}", it.cause.name(), it.evidence);
         add(Event::Demotion { broker: it.broker.0, reason: Some(reason.into()) });
     }
-    for it in old.demotions().filter(|it| it.is_enforced && !is_demoted(new, it.broker)) {
+    for it in old.demotions().filter(|it| it.is_enforced() && !is_demoted(new, it.broker)) {
         add(Event::Demotion { broker: it.broker.0, reason: None });
     }
     for change in topics {

@@ -17,6 +17,7 @@ use shard_messages::{Message, MoveNotice, Published, Request, ShardMove};
 
 use crate::params::QuorumParams;
 use changes::Event;
+use demotions::Displaced;
 use placement::ShardPlacer;
 
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(crate) struct Publisher {
     image: Option<Arc<Image>>,
     authorizer: Authorizer,
     placer: ShardPlacer,
+    displaced: Displaced,
     log_levels: Arc<LogLevels>,
     is_electing: bool,
     expiry: ExpiryGuard,
@@ -41,6 +43,7 @@ impl Publisher {
             image: None,
             authorizer: params.authorizer(),
             placer: ShardPlacer::new(params.config.node_id, params.data_shards),
+            displaced: Displaced::new(params.config.node_id),
             log_levels: Arc::clone(&params.log_levels),
             is_electing: false,
             expiry: ExpiryGuard::Off,
@@ -77,6 +80,7 @@ impl Publisher {
         let before = previous.clone().unwrap_or_default();
         let topics = image.topics_changed_since(&before);
         demotions::log_changes(&before, image);
+        self.displaced.update(image, &topics);
         changes::between(previous.as_deref(), image, &topics).iter().for_each(Event::log);
         if previous.is_some() {
             let entries = history::between(now, &before, image, &topics);
@@ -176,6 +180,7 @@ impl Publisher {
             image: Arc::clone(image),
             authorizer: self.authorizer.clone(),
             placement: self.placer.placement().clone(),
+            displaced: self.displaced.replicas(),
             kraft_version: raft.kraft_version(),
             leader: raft.election().leader,
             leader_epoch: raft.election().epoch,

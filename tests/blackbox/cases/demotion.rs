@@ -35,6 +35,9 @@ fn a_paused_broker_is_demoted_and_named_and_leads_again_after_an_election() {
     client.await_partitions("orders", |it| it.leader != 3 && it.isr.len() == 2);
     client.produce("orders", 0, &["during"]);
 
+    run(&address, "cluster lift-demotion 3").ok().says("lifted");
+    run(&address, "cluster lift-demotion 2").ok().says("not-demoted");
+    run(&address, "cluster lift-demotion 9").says("broker 9 does not exist");
     client.await_partitions("orders", |it| it.isr.len() == 3);
     run(&address, "cluster elect").ok();
     client.await_partitions("orders", |it| it.leader == 3);

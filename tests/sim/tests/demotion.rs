@@ -2,17 +2,22 @@
 
 use base::{Duration, NodeId};
 use metadata::Cause;
-use protocol::ErrorCode;
+use protocol::health::Lift;
+use protocol::{DescribeQuorumRequest, ErrorCode, MetadataRequest};
 use sim::cluster::{Focus, run_with};
 use sim::fault::Fault;
-use sim::node::{CONTROLLER_PORT, PORT};
+use sim::node::{CONTROLLER_PORT, FIRST_DIRECTORY, PEER_PORT, PORT};
 use sim::planted_faults::PlantedFault;
 use sim::runner::Options;
 use sim::scripted::{Cluster, Configs, Entity, Record};
-use sim_driver::{Delay, Direction, Link, Route};
+use sim_driver::{Delay, Direction, DirectoryFault, Link, Route};
 
 const RECORD: Record<'_> = ("key", Some(b"value"));
 const CONTROLLER: usize = 3;
+const PEER_LISTENER: Configs<'_> = &[
+    ("inter.broker.listener.name", "PEERS"),
+    ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT,CONTROLLER:PLAINTEXT"),
+];
 
 fn run_seeds(focus: Focus, flag: &str, seeds: u64) {
     for seed in 0..seeds {
@@ -45,6 +50,22 @@ fn pause(cluster: &mut Cluster, seconds: u64) {
 
 fn write_for(cluster: &mut Cluster, seconds: u64) {
     cluster.time_until(seconds * 1_000, 200, |it| it.write("orders", RECORD) < 0);
+}
+
+fn has_demotion(cluster: &mut Cluster) -> bool {
+    cluster.image().demotions().any(|it| it.is_enforced())
+}
+
+fn cause_of_first(cluster: &Cluster) -> Option<Cause> {
+    cluster.image().demotion(NodeId(1)).map(|it| it.cause)
+}
+
+fn throttle(cluster: &mut Cluster, topic: &str) {
+    let rates = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+    (0..3).for_each(|node| cluster.alter(Entity::Broker(node), &rates.map(|key| (key, "10"))));
+    let lists =
+        ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+    cluster.alter(Entity::Topic(topic), &lists.map(|key| (key, "*")));
 }
 
 /// The error of a write with `acks=1` to node 0, or `None` if it closes the connection.
@@ -139,8 +160,7 @@ fn the_healthy_period_doubles_with_each_relapse_up_to_a_limit() {
         pause(&mut it, 5);
         it.run_ms(5_000);
         let waited = it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
-        // Its late acknowledgements count against it for five seconds.
-        assert!((expected..=expected + 6).contains(&(waited / 1_000)), "{waited} ms");
+        assert!(waited.abs_diff(expected * 1_000) < 2_000, "{waited} ms");
     }
 }
 
@@ -214,11 +234,7 @@ fn a_demoted_broker_replaces_one_that_is_killed_at_once() {
 fn a_throttle_does_not_keep_a_demoted_broker_behind() {
     let mut it = cluster(&[]);
     it.move_leader("orders", &[1, 0, 2]);
-    let rates = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-    (0..3).for_each(|node| it.alter(Entity::Broker(node), &rates.map(|key| (key, "10"))));
-    let lists =
-        ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-    it.alter(Entity::Topic("orders"), &lists.map(|key| (key, "*")));
+    throttle(&mut it, "orders");
     pause(&mut it, 5);
     write_for(&mut it, 6);
     assert_eq!(it.partition("orders", 0).isr.len(), 2);
@@ -228,13 +244,10 @@ fn a_throttle_does_not_keep_a_demoted_broker_behind() {
 
 #[test]
 fn client_ports_that_no_broker_reaches_any_more_do_not_hide_other_faults() {
-    let protocols = "PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT,CONTROLLER:PLAINTEXT";
-    let mut it = cluster(&[
-        ("inter.broker.listener.name", "PEERS"),
-        ("listener.security.protocol.map", protocols),
-    ]);
+    let mut it = cluster(PEER_LISTENER);
     (0..3).for_each(|node| it.world().block_port(node, PORT, Duration::from_secs(100)));
-    assert_eq!(it.time_until(30_000, 100, |it| it.image().demotions().count() > 0), None);
+    assert_eq!(it.time_until(30_000, 100, has_demotion), None);
+    assert_eq!(it.image().demotions().count(), 3);
     pause(&mut it, 6);
     assert!(it.wait_until("it is demoted", |it| it.leader("orders", 0) != 0) < 4_000);
 }
@@ -265,4 +278,109 @@ fn a_leader_that_can_write_neither_records_nor_metadata_sends_its_clients_away()
     it.begin_write_to(0, "orders", -1, RECORD);
     it.run_ms(8_000);
     assert_eq!((it.leader("orders", 0), it.is_open(idle)), (1, false));
+}
+
+#[test]
+fn a_replica_that_was_behind_stays_throttled_and_does_not_prolong_a_demotion() {
+    let mut it = cluster(&[]);
+    it.create_partitions("old", &[&[1, 0, 2], &[2, 0, 1]], &[]);
+    throttle(&mut it, "old");
+    it.stop(0);
+    (0..40).for_each(|_| _ = it.write("old", ("key", Some(&vec![0; 100_000]))));
+    it.start(0);
+    it.wait_until("it is back", |it| it.partition("orders", 0).isr.len() == 3);
+    write_for(&mut it, 5);
+    pause(&mut it, 5);
+    write_for(&mut it, 6);
+    assert!(has_demotion(&mut it));
+    write_for(&mut it, 12);
+    assert_eq!(it.image().demotions().count(), 0);
+    assert_eq!((it.partition("orders", 0).isr.len(), it.partition("old", 0).isr.len()), (3, 2));
+}
+
+#[test]
+fn blocked_probes_move_leaders_only_until_a_client_arrives() {
+    let mut it = cluster(PEER_LISTENER);
+    it.world().block_port_for_nodes(0, PORT, Duration::from_secs(60));
+    it.wait_until("it hands over", |it| it.leader("orders", 0) != 0);
+    it.call(0, &MetadataRequest::default());
+    assert!(it.wait_until("it has ended", |it| !has_demotion(it)) < 12_000);
+    assert_eq!(it.time_until(30_000, 100, |it| it.image().demotions().count() > 0), None);
+}
+
+#[test]
+fn a_closed_client_port_costs_no_replica_and_a_restart_does_not_hide_it() {
+    let mut it = cluster(PEER_LISTENER);
+    it.world().block_port(0, PORT, Duration::from_secs(60));
+    it.wait_until("it hands over", |it| it.leader("orders", 0) != 0);
+    assert_eq!(it.time_until(5_000, 100, |it| it.partition("orders", 0).isr.len() < 3), None);
+    it.stop(0);
+    it.start(0);
+    it.run_ms(25_000);
+    assert_eq!(cause_of_first(&it), Some(Cause::Listener));
+    assert_eq!(it.partition("orders", 0).isr.len(), 3);
+    it.run_ms(25_000);
+    it.wait_until("it has ended", |it| !has_demotion(it));
+}
+
+#[test]
+fn a_leader_that_accepts_connections_but_does_not_respond_stays_demoted() {
+    let mut it = cluster(PEER_LISTENER);
+    for client in [1, 2] {
+        let route = Route { client, server: 0, port: PEER_PORT, direction: Direction::Responses };
+        it.world().delay_route(route, Duration::from_secs(45));
+    }
+    it.wait_until("it is demoted", has_demotion);
+    assert_eq!(it.time_until(40_000, 100, |it| cause_of_first(it) != Some(Cause::Followers)), None);
+    it.wait_until("it has ended", |it| !has_demotion(it));
+}
+
+#[test]
+fn a_slow_broker_stays_demoted_after_a_restart_until_an_operator_lifts_that() {
+    let mut it = cluster(&[]);
+    it.move_leader("orders", &[1, 0, 2]);
+    write_for(&mut it, 5);
+    it.world().set_link(0, Link { distance: Duration::from_millis(40), loss_percent: 0 });
+    write_for(&mut it, 20);
+    it.stop(0);
+    it.start(0);
+    write_for(&mut it, 30);
+    assert_eq!((cause_of_first(&it), it.partition("orders", 0).isr.len()), (Some(Cause::Slow), 2));
+
+    let (mut request, broker) = (DescribeQuorumRequest::default(), NodeId(1));
+    Lift { broker, is_lifted: false }.write(&mut request.unknown_tags);
+    let outcome = Lift::read(&it.call(1, &request).unknown_tags);
+    assert_eq!(outcome, Some(Lift { broker, is_lifted: true }));
+    write_for(&mut it, 30);
+    assert_eq!((it.image().demotions().count(), it.partition("orders", 0).isr.len()), (0, 3));
+}
+
+#[test]
+fn a_slow_disk_is_found_although_most_partitions_are_not_synced() {
+    let mut it = cluster(&[]);
+    it.create_topic("synced", &[1, 0, 2], &[("flush.messages", "1")]);
+    let plain = ["first", "second", "third"];
+    plain.iter().for_each(|topic| it.create_topic(topic, &[1, 0, 2], &[]));
+    let write = |it: &mut Cluster| {
+        plain.iter().chain(&["synced"]).for_each(|topic| _ = it.write(topic, RECORD));
+        has_demotion(it)
+    };
+    assert_eq!(it.time_until(5_000, 100, write), None);
+    let fault = DirectoryFault::SlowSyncs(Delay::us(200_000, 200_000));
+    it.runner.inject(Fault::Directory(0, FIRST_DIRECTORY, Some(fault))).expect("it is injected");
+    it.time_until(25_000, 100, write);
+    assert_eq!(cause_of_first(&it), Some(Cause::Slow));
+}
+
+#[test]
+fn two_hung_disks_of_three_are_named_and_neither_is_demoted() {
+    let mut it = cluster(&[]);
+    it.create_topic("synced", &[2, 0, 1], &[("flush.messages", "1")]);
+    it.write("synced", RECORD);
+    for node in [0, 1] {
+        it.world().disk_faults(node).sync = Delay::us(60_000_000, 60_000_000);
+    }
+    it.begin_write("synced", -1, RECORD);
+    assert_eq!(it.time_until(8_000, 100, has_demotion), None);
+    assert_eq!(Vec::from_iter(it.image().demotions().map(|it| it.broker.0)), [1, 2]);
 }

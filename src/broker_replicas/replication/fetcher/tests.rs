@@ -381,7 +381,8 @@ fn lagging_node(configs: &[(i8, &str, &str, &str)]) -> Vec<Harness> {
         }
         let mut placement = shard_messages::Placement::new(1);
         placement.place(LAGGING, 20);
-        let quota = Quota::of(Side::Follower, &fixture.view.image, &placement, &fixture.setup);
+        let view = shard_messages::Published { placement, ..fixture.view.clone() };
+        let quota = Quota::of(Side::Follower, &view, &fixture.setup);
         fetcher.set_quota(Instant::ZERO, quota);
         harness
     };

@@ -91,6 +91,7 @@ impl FakeQuorum {
                 is_obsolete: false,
                 expiry: Default::default(),
                 is_electing: false,
+                displaced: Arc::default(),
                 image: Arc::clone(&image),
                 authorizer: authorizer.clone(),
                 placement: self.placement.clone(),

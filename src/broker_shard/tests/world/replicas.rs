@@ -172,6 +172,7 @@ impl Quorum {
                 is_obsolete: false,
                 expiry: Default::default(),
                 is_electing: false,
+                displaced: Arc::default(),
                 image: Arc::new(image),
                 authorizer: Default::default(),
                 placement: self.placement.clone(),

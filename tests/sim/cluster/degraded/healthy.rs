@@ -32,6 +32,8 @@ pub(super) fn run(watch: &mut Watch<'_>) -> Result<(), Violation> {
     let first = watch.rng.below(6);
     for stage in [first, (first + 1 + watch.rng.below(5)) % 6] {
         let hot = watch.rng.below(partitions as u64) as usize;
+        // A broker is rightly named while its disk hangs, or while its load makes it slow.
+        watch.allows_reports |= matches!(stage, 0 | 1 | 5);
         match stage {
             0 => (0..partitions).for_each(|it| watch.burst(0, (Mix::Data, it), 200 / partitions)),
             1 => (0..STAGE_SECONDS).for_each(|at| watch.burst(at, (Mix::Produce(-1), hot), 8)),

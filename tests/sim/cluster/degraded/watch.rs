@@ -20,11 +20,13 @@ pub(super) struct Watch<'a> {
     pub(super) rng: Random,
     /// The nodes that may be found unhealthy.
     pub(super) sick: Vec<usize>,
+    /// Whether any other may be named, though not demoted.
+    pub(super) allows_reports: bool,
 }
 
 impl<'a> Watch<'a> {
     pub(super) fn new(run: &'a mut ClusterRun<Operator>, plan: &'a Plan, rng: Random) -> Self {
-        Self { run, plan, rng, sick: Vec::new() }
+        Self { run, plan, rng, sick: Vec::new(), allows_reports: false }
     }
 
     /// The topics are created once all brokers run, so that each partition spans the zones.
@@ -83,7 +85,8 @@ impl<'a> Watch<'a> {
             }
             for it in image.demotions() {
                 let is_sick = self.sick.contains(&(it.broker.0 as usize - 1));
-                ensure(is_sick, || format!("false finding: {it}"))?;
+                let is_allowed = is_sick || self.allows_reports && !it.is_enforced();
+                ensure(is_allowed, || format!("false finding: {it}"))?;
             }
             let short = partitions(&image).find(|it| it.isr.len() < 2);
             ensure(short.is_none(), || format!("below the minimum ISR: {short:?}"))?;
