@@ -17,6 +17,7 @@ mod snapshot_writer;
 mod transactions;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::wire::{DecodeError, Reader};
@@ -28,7 +29,7 @@ use crate::aborted::AbortedTransaction;
 
 use entry::{Before, Entry, UNKNOWN_WRITE_TIME};
 use idle::{IdleEntry, IdleProducers};
-use inherited::InheritedBatches;
+use inherited::{INHERITED_MAX, InheritedBatches};
 use snapshot_writer::Frozen;
 use transactions::Transactions;
 
@@ -36,10 +37,10 @@ pub use entry::{EarlierBatch, ProducerError, ProducerState};
 pub(crate) use expiry::Expiry;
 pub use expiry::{ExpiryProgress, RETRY_WINDOW_MS};
 pub use idle::IDLE_PRODUCER_BYTES;
-pub(crate) use snapshot::SnapshotReader;
 pub use snapshot::{
     BadSnapshot, SNAPSHOT_HEADER_BYTES, count_snapshot, format_snapshot, parse_snapshot,
 };
+pub(crate) use snapshot::{SnapshotEntry, SnapshotReader};
 pub(crate) use snapshot_writer::{SnapshotContent, SnapshotWriter};
 
 /// The largest file with producers that is read in one piece. Kafka cannot load a larger one.
@@ -105,14 +106,17 @@ impl Producers {
         expiration_ms: i64,
     ) -> Self {
         let mut producers = Self::empty(offset);
-        states.iter().for_each(|state| producers.load(state));
+        states.into_iter().for_each(|state| producers.load(SnapshotEntry::Producer(state)));
         producers.finish_loading(now_ms, expiration_ms);
         producers
     }
 
-    /// Adds a producer of a snapshot. [`Self::finish_loading`] must follow the last one.
-    pub(crate) fn load(&mut self, state: &ProducerState) {
-        self.put(state.producer_id, &Entry::of(state));
+    /// Adds an entry of a snapshot. [`Self::finish_loading`] must follow the last one.
+    pub(crate) fn load(&mut self, entry: SnapshotEntry) {
+        match entry {
+            SnapshotEntry::Producer(state) => self.put(state.producer_id, &Entry::of(&state)),
+            SnapshotEntry::EarlierBatch(batch) => self.inherited.load(&batch),
+        }
     }
 
     pub(crate) fn finish_loading(&mut self, now_ms: i64, expiration_ms: i64) {
@@ -129,6 +133,7 @@ impl Producers {
             bytes.put_i64(id.0);
             entry.encode(bytes);
         }
+        self.inherited.states().rev().for_each(|batch| snapshot::put_entry(bytes, &batch));
     }
 
     /// Reads the state inside the segment at `base`.
@@ -137,6 +142,9 @@ impl Producers {
         let mut producers = Self { transactions, ..Self::empty(base) };
         for _ in 0..reader.u32()? {
             producers.put(ProducerId(reader.i64()?), &Entry::decode(reader)?);
+        }
+        while reader.remaining() > 0 {
+            producers.inherited.load(&snapshot::read_entry(reader)?);
         }
         producers.restore_transactions();
         Ok(producers)
@@ -157,7 +165,9 @@ impl Producers {
 
     /// An estimate of their memory.
     pub(crate) fn bytes(&self) -> usize {
-        self.active.capacity() / 7 * 8 * size_of::<(ProducerId, Entry)>() + self.idle.bytes()
+        self.active.capacity() / 7 * 8 * size_of::<(ProducerId, Entry)>()
+            + self.idle.bytes()
+            + self.inherited.bytes()
     }
 
     #[inline]
@@ -195,9 +205,21 @@ impl Producers {
         self.idle.get(header.producer_id).map_or(Ok(None), |it| it.entry().check(header))
     }
 
-    /// This replica has become the leader of a log that ends at `end`.
-    pub(crate) fn on_elected(&mut self, now_ms: i64, end: Offset) {
-        self.inherited.on_elected(now_ms, end);
+    /// Keeps the batches within `offsets` that were known before a truncation. The reload may have
+    /// started from a snapshot, which lacks them.
+    pub(crate) fn inherit(&mut self, previous: &Self, offsets: Range<Offset>) {
+        self.inherited.merge(&previous.inherited, offsets.clone());
+        for batch in previous.cached_batches().filter(|it| offsets.contains(&it.last_offset)) {
+            if self.get(batch.producer_id).is_some_and(|it| it.starts_after(batch.last_offset)) {
+                self.inherited.load(&batch);
+            }
+        }
+    }
+
+    /// The cached batches that a producer's entry in a snapshot omits.
+    fn cached_batches(&self) -> impl Iterator<Item = ProducerState> {
+        let active = self.active.iter().map(|(id, entry)| (*id, *entry));
+        active.chain(self.idle.untrimmed()).flat_map(|(id, entry)| entry.earlier_states(id))
     }
 
     /// When the producer of the oldest open transaction last wrote.
@@ -241,6 +263,7 @@ impl Producers {
     /// Keeps the cached batches of `replayed` for the producers on which both states agree. A
     /// snapshot has only the last one.
     pub(crate) fn keep_batches_of(&mut self, replayed: &Self) {
+        self.inherited.continue_from(&replayed.inherited, self.snapshot_end);
         for (id, entry) in replayed.entries().filter(|(_, entry)| entry.exceeds_snapshot()) {
             if self.state(id) == Some(entry.state(id)) {
                 self.put(id, &entry);
@@ -273,9 +296,6 @@ impl Producers {
         records: &Bytes,
     ) -> Option<AbortedTransaction> {
         let (before, aborted) = self.apply(now_ms, header, records)?;
-        if let Before::Batch { dropped: Some(span), .. } = &before {
-            self.inherited.on_evicted(header, span);
-        }
         let (next, producer_id) = (header.next_offset(), header.producer_id);
         self.unwritten.push_back(Change { next, producer_id, before });
         aborted
@@ -345,6 +365,19 @@ impl Producers {
 
     /// The snapshot to write at the log end `offset`, unless there is one already.
     pub(crate) fn snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
+        self.snapshot_with(offset, Vec::new())
+    }
+
+    /// The snapshot of a log that closes. It also has the batches that producers may still retry.
+    pub(crate) fn final_snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
+        let known = self.cached_batches().chain(self.inherited.states());
+        let mut earlier = Vec::from_iter(known.take(INHERITED_MAX));
+        earlier.sort_unstable_by_key(|batch| batch.last_offset);
+        earlier.dedup();
+        self.snapshot_with(offset, earlier)
+    }
+
+    fn snapshot_with(&mut self, offset: Offset, earlier: Vec<ProducerState>) -> Option<Snapshot> {
         if offset <= self.snapshot_end {
             return None;
         }
@@ -354,12 +387,12 @@ impl Producers {
             "a snapshot has the producer of every open transaction"
         );
         let content = match self.count() {
-            0..=snapshot::SLICE_ENTRIES => {
-                SnapshotContent::Formatted(format_snapshot(self.states().collect()))
-            }
+            0..=snapshot::SLICE_ENTRIES => SnapshotContent::Formatted(
+                snapshot::format_with_batches(self.states().collect(), &earlier),
+            ),
             count => {
                 let (active, idle) = (self.active_states().collect(), self.idle.freeze());
-                SnapshotContent::Frozen(Arc::new(Frozen { count, active, idle }))
+                SnapshotContent::Frozen(Arc::new(Frozen { count, active, idle, earlier }))
             }
         };
         let before = std::mem::replace(&mut self.snapshot_end, offset);
@@ -401,6 +434,11 @@ impl Producers {
         if matches!(&before, Before::Entry(old) if old.is_writer != entry.is_writer) {
             self.writers += 1;
         }
+        let evicted = match &before {
+            Before::Batch { dropped, .. } => dropped.as_ref(),
+            Before::Absent | Before::Entry(_) => None,
+        };
+        self.inherited.on_batch(written_ms, header, evicted);
         let before = if is_known { before } else { Before::Absent };
         let aborted = (begun != begins)
             .then(|| self.transactions.change(header, records, begun, begins))

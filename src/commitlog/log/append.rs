@@ -515,9 +515,6 @@ impl Log {
     /// Starts `epoch` at the end of the log, when this node becomes the leader.
     pub fn assign_leader_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut LogEffects) {
         let end = self.end_offset();
-        if self.config.is_replicated && self.epochs.latest() != Some(epoch) {
-            self.producers.on_elected(self.expiry.date_ms(now), end);
-        }
         // Recovery keeps an epoch without records only if all records were deleted.
         if end > self.log_start_offset() || end == Offset(0) {
             self.epochs.assign_lazily(epoch, end);

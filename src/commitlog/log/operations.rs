@@ -174,6 +174,7 @@ impl Log {
             // Some tools reset the times of the files that they copy.
             if modified_ms > 0 { modified_ms.min(now.wall_ms) } else { now.wall_ms }
         });
+        producers.inherit(&self.producers, self.log_start_offset()..self.end_offset());
         producers.expire(self.expiry.earliest_ms(now), self.config.producer_id_expiration_ms);
         self.producers = producers;
     }
@@ -491,7 +492,8 @@ impl Log {
         let end_offset = self.end_offset();
         if !self.lifecycle.is_sealing() {
             self.lifecycle.apply(Input::Seal);
-            self.sealer.push(self.segments.active_as_rolled(), self.producers.snapshot(end_offset));
+            self.sealer
+                .push(self.segments.active_as_rolled(), self.producers.final_snapshot(end_offset));
             self.seal_next(out);
         }
         self.update_damage_record(out);

@@ -135,6 +135,26 @@ impl Default for Entry {
 }
 
 impl Span {
+    /// The last batch of a producer.
+    pub(super) fn of(state: &ProducerState) -> Self {
+        let ProducerState { last_offset, last_sequence, offset_delta, .. } = *state;
+        Self { last_offset, timestamp: state.last_timestamp, last_sequence, offset_delta }
+    }
+
+    /// The state of a producer that has written only this batch.
+    pub(super) fn state(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerState {
+        ProducerState {
+            producer_id: id,
+            producer_epoch: epoch,
+            last_sequence: self.last_sequence,
+            last_offset: self.last_offset,
+            offset_delta: self.offset_delta,
+            last_timestamp: self.timestamp,
+            coordinator_epoch: NO_COORDINATOR_EPOCH,
+            transaction_start: None,
+        }
+    }
+
     /// Whether `header` has the same sequences.
     #[inline(always)]
     pub(super) fn matches(&self, header: &BatchHeader) -> bool {
@@ -167,12 +187,7 @@ impl Entry {
             ..Self::default()
         };
         if state.last_offset.0 >= 0 {
-            entry.batches[0] = Span {
-                last_offset: state.last_offset,
-                timestamp: state.last_timestamp,
-                last_sequence: state.last_sequence,
-                offset_delta: state.offset_delta,
-            };
+            entry.batches[0] = Span::of(state);
             (entry.count, entry.is_writer) = (1, true);
         }
         entry
@@ -305,6 +320,17 @@ impl Entry {
 
     pub(super) fn last_timestamp(&self) -> i64 {
         self.last_timestamp
+    }
+
+    /// The cached batches before the last one, newest first, in the form of a snapshot's entries.
+    pub(super) fn earlier_states(self, id: ProducerId) -> impl Iterator<Item = ProducerState> {
+        let earlier = self.batches.into_iter().take(usize::from(self.count.saturating_sub(1)));
+        earlier.rev().map(move |span| span.state(id, self.epoch))
+    }
+
+    /// Whether it has cached batches, and all lie above `offset`.
+    pub(super) fn starts_after(&self, offset: Offset) -> bool {
+        self.count > 0 && self.batches[0].last_offset > offset
     }
 
     /// Whether [`Self::state`] has all that is known about its batches.

@@ -78,6 +78,13 @@ impl IdleProducers {
         self.chunks.iter().flat_map(|chunk| chunk.entries.iter())
     }
 
+    /// The producers that keep more than their last batch.
+    pub(super) fn untrimmed(&self) -> impl Iterator<Item = (ProducerId, Entry)> {
+        let chunks = self.chunks.iter().filter(|chunk| chunk.summary.untrimmed > 0);
+        let entries = chunks.flat_map(|chunk| chunk.entries.iter());
+        entries.filter_map(|it| Some((it.id, **it.untrimmed.as_ref()?)))
+    }
+
     /// The current entries. Later changes do not affect them.
     pub(super) fn freeze(&self) -> Vec<Arc<Vec<IdleEntry>>> {
         self.chunks.iter().map(|chunk| Arc::clone(&chunk.entries)).collect()

@@ -1,64 +1,110 @@
 //! The last batches that producers have sent to earlier leaders (decision 0087).
 //!
 //! The Java client limits its requests per connection. It can therefore send any number of batches
-//! to a new leader, and only then retry one that the previous leader has stored.
+//! to a new leader, and only then retry one that an earlier leader has stored.
 
-use base::{Map, Offset, ProducerEpoch, ProducerId};
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use records::BatchHeader;
 
-use super::entry::{EarlierBatch, Span};
+use super::entry::{EarlierBatch, ProducerState, Span, UNKNOWN_WRITE_TIME};
 
-/// The batches of 2,000 producers, in about 700 KB.
-const BATCHES_MAX: usize = 10_000;
+/// The batches of 2,000 producers, in 480 KB.
+pub(super) const INHERITED_MAX: usize = 10_000;
 /// More than twice the default of `delivery.timeout.ms`.
 const RETENTION_MS: i64 = 300_000;
 
-/// The batches from before this replica's election that newer ones have evicted from the cache.
+/// The batches from before the latest leader epoch that are no longer in their producer's cache.
 #[derive(Debug, Default)]
 pub(super) struct InheritedBatches {
-    /// The log end offset at the election.
-    end: Offset,
-    elected_ms: i64,
-    /// By producer and last sequence.
-    batches: Map<(ProducerId, ProducerEpoch, i32), Span>,
+    /// The leader epoch of the latest batch with a producer id, and the offset of its first one.
+    epoch: Option<LeaderEpoch>,
+    epoch_start: Offset,
+    /// In the order of their insertion. Only a batch that is out of sequence is searched for.
+    batches: VecDeque<Inherited>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Inherited {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    span: Span,
+    since_ms: i64,
 }
 
 impl InheritedBatches {
-    pub(super) fn on_elected(&mut self, now_ms: i64, end: Offset) {
-        self.expire(now_ms);
-        (self.end, self.elected_ms) = (end, now_ms);
+    /// The batch with `header` was appended, and may have evicted one of its producer's.
+    #[inline(always)]
+    pub(super) fn on_batch(&mut self, now_ms: i64, header: &BatchHeader, evicted: Option<&Span>) {
+        if self.epoch != Some(header.leader_epoch) {
+            (self.epoch, self.epoch_start) = (Some(header.leader_epoch), header.base_offset);
+        }
+        if let Some(&span) = evicted.filter(|span| span.last_offset < self.epoch_start) {
+            let (id, epoch) = (header.producer_id, header.producer_epoch);
+            self.insert(Inherited { id, epoch, span, since_ms: now_ms });
+        }
     }
 
-    /// The batch with `header` has evicted `span`.
-    #[inline(always)]
-    pub(super) fn on_evicted(&mut self, header: &BatchHeader, span: &Span) {
-        if span.last_offset < self.end {
-            self.insert(header, *span);
+    /// Adds a batch from a snapshot.
+    pub(super) fn load(&mut self, batch: &ProducerState) {
+        let (id, epoch, span) = (batch.producer_id, batch.producer_epoch, Span::of(batch));
+        self.insert(Inherited { id, epoch, span, since_ms: UNKNOWN_WRITE_TIME });
+    }
+
+    /// Adds the batches of `other` that lie within `offsets`, before its own.
+    pub(super) fn merge(&mut self, other: &Self, offsets: Range<Offset>) {
+        let own = std::mem::take(&mut self.batches);
+        let mut known = base::Set::default();
+        for batch in other.batches.iter().chain(&own) {
+            if offsets.contains(&batch.span.last_offset) && known.insert(batch.span.last_offset) {
+                self.insert(*batch);
+            }
         }
+    }
+
+    /// A snapshot at `end` replaces a replayed state, which knows the current leader epoch.
+    pub(super) fn continue_from(&mut self, replayed: &Self, end: Offset) {
+        self.merge(replayed, Offset(0)..end);
+        (self.epoch, self.epoch_start) = (replayed.epoch, replayed.epoch_start);
     }
 
     #[cold]
-    fn insert(&mut self, header: &BatchHeader, span: Span) {
-        if self.batches.len() < BATCHES_MAX {
-            let key = (header.producer_id, header.producer_epoch, span.last_sequence);
-            self.batches.insert(key, span);
+    fn insert(&mut self, batch: Inherited) {
+        if self.batches.len() == INHERITED_MAX {
+            self.batches.pop_front();
         }
+        self.batches.push_back(batch);
     }
 
     #[cold]
     pub(super) fn find(&self, header: &BatchHeader) -> Option<EarlierBatch> {
-        let key = (header.producer_id, header.producer_epoch, header.last_sequence());
-        self.batches.get(&key).filter(|it| it.matches(header)).map(Span::earlier_batch)
+        let producer = (header.producer_id, header.producer_epoch);
+        let is_match = |it: &&Inherited| (it.id, it.epoch) == producer && it.span.matches(header);
+        self.batches.iter().find(is_match).map(|it| it.span.earlier_batch())
+    }
+
+    /// The batches in the form of a snapshot's entries, newest first.
+    pub(super) fn states(&self) -> impl DoubleEndedIterator<Item = ProducerState> {
+        self.batches.iter().rev().map(|it| it.span.state(it.id, it.epoch))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.batches.capacity() * size_of::<Inherited>()
     }
 
     /// Forgets the batches that end at or above `next`, because they were not written.
     pub(super) fn roll_back(&mut self, next: Offset) {
-        self.batches.retain(|_, span| span.last_offset.plus(1) < next);
+        self.batches.retain(|it| it.span.last_offset.plus(1) < next);
     }
 
+    /// The retention of a batch that was loaded or replayed starts at its first check.
     pub(super) fn expire(&mut self, now_ms: i64) {
-        if now_ms.saturating_sub(self.elected_ms) >= RETENTION_MS {
-            *self = Self::default();
-        }
+        self.batches.retain_mut(|batch| {
+            batch.since_ms = batch.since_ms.min(now_ms);
+            now_ms.saturating_sub(batch.since_ms) < RETENTION_MS
+        });
+        self.batches.shrink_to_fit();
     }
 }

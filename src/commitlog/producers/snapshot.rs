@@ -36,6 +36,14 @@ pub enum BadSnapshot {
     Short(#[from] DecodeError),
 }
 
+/// One entry of a snapshot.
+#[derive(Debug)]
+pub(crate) enum SnapshotEntry {
+    Producer(ProducerState),
+    /// A batch before its producer's last. These follow the counted entries, so Kafka ignores them.
+    EarlierBatch(ProducerState),
+}
+
 /// Parses a snapshot in slices. The entries have no limit, unlike the array of a message.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReader {
@@ -62,7 +70,7 @@ impl SnapshotReader {
     pub(crate) fn feed(
         &mut self,
         bytes: &Bytes,
-        each: impl FnMut(ProducerState),
+        each: impl FnMut(SnapshotEntry),
     ) -> Result<bool, BadSnapshot> {
         let is_last = bytes.len() < self.next_read().1 as usize;
         self.parse(bytes, is_last, each).map(|()| is_last)
@@ -72,7 +80,7 @@ impl SnapshotReader {
         &mut self,
         bytes: &Bytes,
         is_last: bool,
-        mut each: impl FnMut(ProducerState),
+        mut each: impl FnMut(SnapshotEntry),
     ) -> Result<(), BadSnapshot> {
         let (mut reader, mut covered_from) = (Reader::new(bytes.clone()), 0);
         if self.position == 0 {
@@ -82,8 +90,11 @@ impl SnapshotReader {
         self.crc.update(&bytes[covered_from..]);
         self.position += bytes.len() as u64;
         while self.entries_left > 0 && (is_last || reader.remaining() > 0) {
-            each(read_entry(&mut reader)?);
+            each(SnapshotEntry::Producer(read_entry(&mut reader)?));
             self.entries_left -= 1;
+        }
+        while reader.remaining() >= ENTRY_BYTES {
+            each(SnapshotEntry::EarlierBatch(read_entry(&mut reader)?));
         }
         let (found, computed) = (self.stored_crc, self.crc.value());
         if is_last && found != computed {
@@ -94,12 +105,19 @@ impl SnapshotReader {
 }
 
 /// The bytes of a snapshot.
-pub fn format_snapshot(mut states: Vec<ProducerState>) -> Bytes {
+pub fn format_snapshot(states: Vec<ProducerState>) -> Bytes {
+    format_with_batches(states, &[])
+}
+
+pub(super) fn format_with_batches(
+    mut states: Vec<ProducerState>,
+    earlier: &[ProducerState],
+) -> Bytes {
     let buckets = buckets_of(states.len());
     states.sort_unstable_by_key(|state| (bucket_of(state.producer_id, buckets), state.producer_id));
     let mut bytes = header(states.len());
-    bytes.reserve_exact(states.len() * ENTRY_BYTES);
-    states.iter().for_each(|state| put_entry(&mut bytes, state));
+    bytes.reserve_exact((states.len() + earlier.len()) * ENTRY_BYTES);
+    states.iter().chain(earlier).for_each(|state| put_entry(&mut bytes, state));
     let crc = records::crc_of(&bytes[CRC_AT.end..]);
     bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     Bytes::from(bytes)
@@ -111,7 +129,11 @@ pub fn format_snapshot(mut states: Vec<ProducerState>) -> Bytes {
 /// See [`BadSnapshot`].
 pub fn parse_snapshot(bytes: &Bytes) -> Result<Vec<ProducerState>, BadSnapshot> {
     let mut states = Vec::with_capacity(bytes.len() / ENTRY_BYTES);
-    SnapshotReader::default().parse(bytes, true, |state| states.push(state))?;
+    SnapshotReader::default().parse(bytes, true, |entry| {
+        if let SnapshotEntry::Producer(state) = entry {
+            states.push(state);
+        }
+    })?;
     Ok(states)
 }
 
@@ -150,7 +172,7 @@ pub(super) fn put_entry(bytes: &mut Vec<u8>, state: &ProducerState) {
     bytes.put_i64(state.transaction_start.map_or(-1, |offset| offset.0));
 }
 
-fn read_entry(reader: &mut Reader) -> Result<ProducerState, DecodeError> {
+pub(super) fn read_entry(reader: &mut Reader) -> Result<ProducerState, DecodeError> {
     Ok(ProducerState {
         producer_id: ProducerId(reader.i64()?),
         producer_epoch: ProducerEpoch(reader.i16()?),

@@ -25,6 +25,8 @@ pub(crate) struct Frozen {
     pub(super) count: usize,
     pub(super) active: Vec<ProducerState>,
     pub(super) idle: Vec<Arc<Vec<IdleEntry>>>,
+    /// The batches that follow the producers.
+    pub(super) earlier: Vec<ProducerState>,
 }
 
 /// Replaces a snapshot atomically.
@@ -42,6 +44,7 @@ pub(crate) struct Slices {
     content: Arc<Frozen>,
     /// The active producers and the chunks of idle ones that are written.
     written: (usize, usize),
+    has_written_earlier: bool,
     position: u64,
     crc: Crc,
     outstanding: u8,
@@ -69,8 +72,17 @@ impl SnapshotWriter {
         out.push(FileEffect::Truncate { token, file: file.clone(), length: 0 });
         out.push(FileEffect::Write { token, file, position: 0, parts });
         let (written, outstanding, error) = ((0, 0), 2, None);
-        let slices =
-            Slices { path, temporary, content, written, position, crc, outstanding, error };
+        let slices = Slices {
+            path,
+            temporary,
+            content,
+            written,
+            has_written_earlier: false,
+            position,
+            crc,
+            outstanding,
+            error,
+        };
         Self::Slicing(Box::new(slices))
     }
 
@@ -117,6 +129,9 @@ impl Slices {
         {
             chunk.iter().for_each(|entry| put_entry(&mut bytes, &entry.state()));
             *chunks += 1;
+        }
+        if bytes.is_empty() && !std::mem::replace(&mut self.has_written_earlier, true) {
+            self.content.earlier.iter().for_each(|batch| put_entry(&mut bytes, batch));
         }
         if bytes.is_empty() {
             return false;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Offset, ProducerEpoch, ProducerId};
+use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use io_api::IoErrorKind;
 use proptest::prelude::*;
@@ -42,6 +42,15 @@ fn kafka_states(offset: i64) -> Vec<ProducerState> {
     let mut states = parse_snapshot(&content).expect("Kafka wrote it");
     states.sort_by_key(|state| state.producer_id);
     states
+}
+
+/// Removes the earlier batches that follow the producers in the last snapshot.
+fn as_read_by_kafka(mut disk: Disk) -> Disk {
+    let last = disk.files.get_mut(&Bench::path(&snapshot_name(FIXTURE_END.0))).expect("it exists");
+    let bytes = Bytes::from(std::mem::take(last));
+    *last = format_snapshot(parse_snapshot(&bytes).expect("it is valid")).to_vec();
+    assert!(bytes[snapshot::CRC_AT.end..].starts_with(&last[snapshot::CRC_AT.end..]));
+    disk
 }
 
 pub(super) fn batch_of(
@@ -131,11 +140,15 @@ fn the_batches_of_an_earlier_leader_are_remembered_within_limits() {
     // Each producer writes five batches before the election, and six after it.
     let elected = |count: i64| {
         let (mut producers, mut offsets) = (Producers::default(), (0..).map(Offset));
-        producers.on_elected(0, Offset(5 * count));
         for sequence in 0..11 {
             for (id, offset) in (0..count).zip(&mut offsets) {
                 let batch = batch_of(offset, (id, 0), sequence, 1, 0);
-                producers.append(0, batch.header(), &batch.record_bytes());
+                let leader_epoch = LeaderEpoch(sequence.min(5) / 5);
+                producers.append(
+                    0,
+                    &BatchHeader { leader_epoch, ..*batch.header() },
+                    &Bytes::new(),
+                );
             }
         }
         producers
@@ -154,7 +167,40 @@ fn the_batches_of_an_earlier_leader_are_remembered_within_limits() {
     assert_eq!([1, 2, 3].map(|it| retry(&producers, 0, it)), ["at 1", "new", "after 1"]);
 
     let producers = elected(2_001);
-    assert_eq!([1_995, 1_996].map(|id| retry(&producers, id, 4)), ["at 9999", "after 10"]);
+    assert_eq!([4, 5].map(|id| retry(&producers, id, 0)), ["after 10", "at 5"]);
+}
+
+#[test]
+fn unacknowledged_batches_outlast_elections_a_truncation_and_a_restart() {
+    let mut bench = Bench::create(LogConfig { segment_bytes: 300, ..LogConfig::default() });
+    // Five batches go to the first leader, and seven to each of the next two.
+    for sequence in 0..19 {
+        let builder = BatchBuilder::new(Offset(sequence.into()), Compression::None);
+        let builder = builder.producer(ProducerId(1), ProducerEpoch(0), sequence);
+        let mut builder = builder.leader_epoch(LeaderEpoch((sequence + 2) / 7));
+        builder.append(&NewRecord::default());
+        bench.log.append(bench.now, &[appended(&builder.build())]).expect("there is room");
+        bench.run();
+    }
+    let known = |bench: &Bench| {
+        let check = |sequence| bench.log.check_producer(&header_of((1, 0), sequence, 1));
+        Vec::from_iter((0..19).filter(|it| verdict(check(*it)) == format!("at {it}")))
+    };
+    let earlier = [0, 1, 2, 3, 4, 7, 8, 9, 10, 11];
+    assert_eq!(known(&bench), [&earlier[..], &[14, 15, 16, 17, 18]].concat());
+    bench.log.truncate_to(bench.now, Offset(18), &mut bench.out, &mut bench.events);
+    bench.run();
+    let truncated = known(&bench);
+    assert!(truncated.starts_with(&earlier), "{truncated:?}");
+    assert!(truncated.ends_with(&[14, 15, 16, 17]), "{truncated:?}");
+    bench.log.append(bench.now, &[appended(&batch_of(Offset(18), (1, 0), 18, 1, 0))]).unwrap();
+    bench.run();
+    let before = known(&bench);
+    bench.log.write_checkpoint(Offset(19), &mut bench.out);
+    bench.run();
+    let killed = Bench::open(bench.disk.clone(), LogConfig::default(), Checkpoints::default());
+    let closed = Bench::open(bench.close(), LogConfig::default(), clean());
+    assert_eq!([known(&killed), known(&closed)], [before.clone(), before]);
 }
 
 #[test]
@@ -319,7 +365,7 @@ fn appends_produce_the_same_snapshots_as_kafka() {
         }
         bench.run();
         assert_eq!(states_of(&bench), kafka_states(134));
-        assert_eq!(bench.close().files, fixture().files);
+        assert_eq!(as_read_by_kafka(bench.close()).files, fixture().files);
     }
 }
 
@@ -340,7 +386,7 @@ fn rebuilds(what: &str, found: Checkpoints, damage: impl FnOnce(&mut Disk)) {
     assert_eq!(states_of(&bench), kafka_states(134), "{what}");
     let names: Vec<_> = bench.disk.files.keys().filter(|path| path.extension().is_none()).collect();
     assert_eq!(names.len(), 1, "only the checkpoint of the epochs has no extension: {names:?}");
-    let closed = bench.close();
+    let closed = as_read_by_kafka(bench.close());
     for (path, content) in fixture().files {
         match closed.files.get(&path) {
             Some(there) => assert_eq!(*there, content, "{what}: {}", path.display()),
@@ -544,7 +590,7 @@ fn recovered_segments_get_their_snapshots_again() {
     let mut disk = fixture();
     disk.files.retain(|path, _| path.extension().is_none_or(|extension| extension != "snapshot"));
     let bench = Bench::open(disk, fixture_config(), Checkpoints::default());
-    assert_eq!(bench.close().files, fixture().files);
+    assert_eq!(as_read_by_kafka(bench.close()).files, fixture().files);
 }
 
 #[test]

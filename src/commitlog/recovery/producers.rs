@@ -239,7 +239,7 @@ impl Recovery {
         outcome: FileOutcome,
         out: &mut Out,
     ) -> IoResult<Option<bool>> {
-        let fed = load.reader.feed(&found_bytes(outcome)?, |state| load.producers.load(&state));
+        let fed = load.reader.feed(&found_bytes(outcome)?, |entry| load.producers.load(entry));
         if fed == Ok(false) {
             load.read_next(out);
             return Ok(None);

@@ -69,6 +69,12 @@ fn assert_equals_full_scan(disk: &Disk, config: &LogConfig, batches: &[Batch]) {
         let mut bench = Bench::open(disk, config.clone(), Checkpoints::default());
         let LogEvent::Opened { cases, end_offset, .. } = bench.events[0] else { panic!() };
         assert!(!cases.contains(Case::CheckpointMismatch));
+        // The batches from before a restart are remembered only for some minutes, and a scan
+        // cannot know when the restarts were.
+        for _ in 0..2 {
+            bench.log.expire_producers(bench.now, None, &mut 1_000_000);
+            bench.now.wall_ms += 300_000;
+        }
         let retries =
             Vec::from_iter(batches.iter().map(|it| bench.log.check_producer(it.header())));
         let stable = Vec::from_iter(

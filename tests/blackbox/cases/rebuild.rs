@@ -142,6 +142,12 @@ fn displayed(path: &Path) -> String {
     path.display().to_string()
 }
 
+/// The producers of a snapshot, without the earlier batches that follow them after a graceful stop.
+fn counted_entries(snapshot: &[u8]) -> &[u8] {
+    let count = u32::from_be_bytes(*snapshot[6..].first_chunk().expect("it has a header"));
+    &snapshot[6..10 + 46 * count as usize]
+}
+
 #[track_caller]
 fn assert_same(reference: &Path, own: &Path, end: i64) {
     let derived = |path: &PathBuf| {
@@ -161,7 +167,11 @@ fn assert_same(reference: &Path, own: &Path, end: i64) {
             continue;
         }
         let other = own.join(path.file_name().expect("a file name"));
-        let same = fs::read(path).expect("reading") == fs::read(&other).expect("reading");
+        let [expected, found] = [path, &other].map(|it| fs::read(it).expect("reading"));
+        let same = match path.ends_with(format!("{end:020}.snapshot")) {
+            true => counted_entries(&expected) == counted_entries(&found),
+            false => expected == found,
+        };
         assert!(same, "{} differs from the script's output", other.display());
     }
     let epochs = |directory: &Path| match directory.join(EPOCHS) {

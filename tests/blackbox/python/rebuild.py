@@ -408,7 +408,10 @@ def check_snapshot(page, path):
     data, head = path.read_bytes(), page.layout(".snapshot")
     version, crc, count = head.read(data)
     entries = page.layout(".snapshot", 1).all(data[head.size:])
-    assert (version, count) == (SNAPSHOT_VERSION, len(entries)), path
+    assert version == SNAPSHOT_VERSION and 0 <= len(entries) - count <= 10_000, path
+    earlier = [tuple(entry) for entry in entries[count:]]
+    assert all(entry[-2:] == (-1, -1) for entry in earlier), path
+    assert earlier == sorted(earlier, key=lambda entry: entry[3]), path
     assert crc == crc32c(data[6:]), path
 
 
