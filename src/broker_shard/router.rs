@@ -276,6 +276,9 @@ impl Router {
             self.coordinators.poll(cx, &mut self.replicas.coordinator_logs());
             self.report(cx);
         }
+        if self.publisher.drain_deadline().is_some() {
+            self.end_drains(cx.now.mono);
+        }
     }
 
     #[inline(never)]
@@ -447,6 +450,7 @@ impl Router {
             self.replicas.next_timer(),
             self.fetcher.next_timer(),
             self.client.next_timer(),
+            self.publisher.drain_deadline(),
         ];
         Instant::earliest(timers).map_or(background, |at| at.min(background))
     }

@@ -12,6 +12,7 @@ use shard_messages::{AppendPartition, Appended, PartitionKey};
 
 use super::acks::{Slot, Waiter};
 use super::delegation::{Delegator, Jobs, Verdict, Worker};
+use super::drains::Drain;
 use super::guards::{VerificationGuard, Writer};
 use super::partition::Partition;
 use super::partitions::Partitions;
@@ -416,7 +417,8 @@ fn refusal(
     log: &ManagedLog,
     part: &AppendPartition,
 ) -> Option<Appended> {
-    if partition.watch.abandoned_until.is_some_and(|it| now.mono < it) {
+    let is_abandoned = partition.watch.abandoned_until.is_some_and(|it| now.mono < it);
+    if is_abandoned || partition.drain == Drain::Refusing {
         return Some(Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None));
     }
     (part.needs_all && partition.is_under_min_isr(log)).then(|| not_enough_replicas(partition, log))

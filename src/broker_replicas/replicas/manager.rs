@@ -2,6 +2,7 @@
 
 mod coordinator_logs;
 mod delegating;
+mod draining;
 mod following;
 mod leading;
 mod remote_reads;
@@ -30,6 +31,7 @@ use super::census::Census;
 use super::coordinator_feed::{CoordinatorFeed, PartitionEvent};
 use super::deferred::{Deferred, Retry};
 use super::diversion::{Diversion, Origin};
+use super::drains::{Drain, Drains};
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
@@ -74,6 +76,7 @@ pub struct ReplicaManager {
     subscriptions: Subscriptions,
     deferred: Deferred,
     diversion: Diversion,
+    drains: Drains,
     expiry: Expiry,
     isr_changes: IsrChanges,
     followers: Followers,
@@ -103,6 +106,7 @@ impl ReplicaManager {
             subscriptions: Subscriptions::default(),
             deferred: Deferred::default(),
             diversion: Diversion::default(),
+            drains: Drains::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
             followers: Followers::default(),
@@ -183,6 +187,7 @@ impl ReplicaManager {
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
+        self.fail_unconfirmed(cx);
         self.sweep(cx);
     }
 
@@ -249,6 +254,7 @@ impl ReplicaManager {
             self.expiry.next_sweep(),
             self.verifier.next_timer(),
             self.appender.next_timer(),
+            self.drains.next_timer(),
         ];
         Instant::earliest(timers)
     }
@@ -323,7 +329,7 @@ impl ReplicaManager {
         let (logs, produces) = (self.storage.logs(), &mut self.produces);
         let token = match self.partitions.leader(logs, batch.part.key) {
             Ok(token) => token,
-            Err(error) => return produces.reject(cx, batch.slot, error),
+            Err(error) => return self.hold_or_reject(cx, batch, error),
         };
         if batch.part.transaction.is_none() {
             return self.append_batch(cx, token, batch);
@@ -676,6 +682,7 @@ impl ReplicaManager {
         search_error: ErrorCode,
     ) {
         self.feed.resign(token);
+        self.partitions[token].drain = Drain::None;
         self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);
         self.abandon_reads(cx, token, search_error);
@@ -714,7 +721,9 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         let error = self.partitions.leader(logs, logs[token].key()).err();
         self.partitions.guards_mut().on_resigned(token);
-        for slot in [self.appender.discard(logs, token), self.verifier.discard(token)].concat() {
+        let held = self.drains.take_held(token).iter().map(|batch| batch.slot).collect();
+        let queued = [self.appender.discard(logs, token), self.verifier.discard(token), held];
+        for slot in queued.concat() {
             self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
     }
@@ -744,12 +753,13 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key) else { return };
         self.on_log_changed(token, LogChange::Any);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
+        let drain = std::mem::take(&mut partition.drain);
         partition.update(cx, log, state);
         self.tier_feed.wake(log);
         if !partition.is_leader() {
             self.feed.resign(token);
             if partition.is_follower() {
-                self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.end_writes(cx, token, drain);
             }
             return self.reject_queued(cx, token);
         }
@@ -757,6 +767,9 @@ impl ReplicaManager {
             self.propose_isr(cx, token);
         }
         self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+        for batch in self.drains.take_held(token) {
+            self.verify_and_append(cx, batch);
+        }
     }
 
     /// Deletes a replica, as the metadata at `offset` demands. `id` makes its new name unique.

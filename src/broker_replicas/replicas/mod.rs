@@ -12,6 +12,7 @@ mod coordinator_feed;
 mod deferred;
 mod delegation;
 mod diversion;
+mod drains;
 mod expiry;
 mod fetch_purgatory;
 mod follower;

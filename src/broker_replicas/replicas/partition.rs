@@ -10,6 +10,7 @@ use replication_rules::{Leader, is_kept_out};
 use shard_messages::{AppendPartition, Appended, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
+use super::drains::Drain;
 use super::markers;
 use super::producer_limit::ProducerLimit;
 use super::validation::{ValidationCost, core_work};
@@ -42,6 +43,7 @@ pub(super) struct Partition {
     /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
     skips_epoch_checks: bool,
     acks: Acks,
+    pub(super) drain: Drain,
     pub(super) watch: Watch,
     pub(super) producer_limit: ProducerLimit,
     activity: Activity,
@@ -89,6 +91,7 @@ impl Default for Partition {
             leader_high_watermark: None,
             skips_epoch_checks: false,
             acks: Acks::default(),
+            drain: Drain::None,
             watch: Watch::default(),
             producer_limit: ProducerLimit::default(),
             validation_cost: ValidationCost::default(),
@@ -573,6 +576,31 @@ impl Partition {
     ) {
         for waiter in self.acks.drain_from(from) {
             sink.complete(cx, waiter, Appended::rejected(error, None));
+        }
+    }
+
+    /// Stops waiting for all appends but those that are stored here and that `keeps` selects.
+    pub(super) fn remove_appends_unless(
+        &mut self,
+        keeps: impl Fn(&PendingAck) -> bool,
+    ) -> Vec<Waiter> {
+        self.acks.remove_unless(keeps)
+    }
+
+    /// Completes the appends of an earlier leadership that the current leader has committed.
+    pub(super) fn complete_committed(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &ManagedLog,
+        sink: &mut impl AckSink,
+    ) {
+        let committed = self.leader_high_watermark.expect("the leader has confirmed this log");
+        while let Some(ack) = self.acks.pop_replicated(committed) {
+            assert!(ack.end_offset <= log.end_offset(), "a truncated batch is acknowledged");
+            sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
+        }
+        if self.acks.is_empty() {
+            self.drain = Drain::None;
         }
     }
 

@@ -142,6 +142,11 @@ impl ReplicaFetcher {
         }
     }
 
+    /// Whether a partition's leader has not yet reported that it no longer leads.
+    pub fn is_served(&self, key: PartitionKey) -> bool {
+        self.leader_of.contains_key(&key) && !self.metadata_backoffs.contains_key(&key)
+    }
+
     /// Stops fetching a partition.
     pub fn remove(&mut self, key: PartitionKey) {
         self.metadata_backoffs.remove(&key);

@@ -3,6 +3,8 @@
 //! The changes of a large image take several turns. The next image is compared only after them, so
 //! the replicas pass through the same states as on a shard that receives its images late.
 //!
+//! A planned change of leader is postponed while the old leader drains, and so is the next image.
+//!
 //! Nothing is postponed until the replicas reflect this process's registration. Before it, they may
 //! lead in the previous process's epochs, and clients and coordinators start when it is published.
 
@@ -10,15 +12,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{
-    Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId, TopicPartition,
+    Instant, Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId,
+    TopicPartition,
 };
 use broker_replicas::logs::{PartitionConfig, Syncs};
 use broker_replicas::setup::Setup;
+use broker_replicas::topics::is_internal;
 use io_api::Tunable;
 use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic, TopicChange};
+use replication_rules::drain_role;
 use shard_messages::{PartitionKey, Published};
 
 use super::dynamic_config::DynamicConfig;
+use super::postponed::{PlannedChange, Postponed};
 
 /// The cost of the changes that one turn applies: a few milliseconds.
 const COST_PER_TURN: Tunable = Tunable::new("metadata changes", 1, 2048);
@@ -41,6 +47,8 @@ pub enum ReplicaChange {
     Reconfigure(PartitionKey, Arc<PartitionConfig>),
     /// A record at or after this offset deleted the topic or reassigned the replica.
     Delete(PartitionKey, Offset),
+    /// The drain must begin, and [`MetadataPublisher::postpone`] must get the change.
+    Drain(Box<PlannedChange>),
 }
 
 impl ReplicaChange {
@@ -48,7 +56,7 @@ impl ReplicaChange {
     /// renames a directory.
     fn cost(&self) -> usize {
         match self {
-            Self::Reconfigure(..) => 1,
+            Self::Reconfigure(..) | Self::Drain(_) => 1,
             Self::Add(_) => 8,
             Self::Update(..) | Self::Delete(..) => 32,
         }
@@ -67,6 +75,7 @@ pub struct MetadataPublisher {
     /// The image that the replicas reflect once `queued` is applied.
     image: Arc<Image>,
     queued: VecDeque<ReplicaChange>,
+    postponed: Postponed,
     /// The offset of the last image whose changes are all applied.
     applied_offset: Offset,
     /// The unspent part of [`COST_PER_TURN`].
@@ -91,6 +100,7 @@ impl MetadataPublisher {
             is_primary: setup.is_primary(),
             image: Arc::default(),
             queued: VecDeque::new(),
+            postponed: Postponed::default(),
             applied_offset: Offset(-1),
             budget: COST_PER_TURN.count(setup.tuning),
             budget_per_turn: COST_PER_TURN.count(setup.tuning),
@@ -127,6 +137,27 @@ impl MetadataPublisher {
         self.has_work
     }
 
+    /// When a drain times out. `None` if no change is postponed.
+    #[inline]
+    pub fn drain_deadline(&self) -> Option<Instant> {
+        self.postponed.next_deadline()
+    }
+
+    /// Keeps a change until [`Self::end_drains`] finds it due.
+    pub fn postpone(&mut self, now: Instant, planned: PlannedChange) {
+        self.postponed.add(now, planned);
+    }
+
+    /// Queues the changes whose drains have finished or timed out. Producers wait for them, so they
+    /// go before the other changes of their image.
+    pub fn end_drains(&mut self, now: Instant, is_drained: impl Fn(&PlannedChange) -> bool) {
+        for change in self.postponed.take_due(now, is_drained) {
+            let drains = self.queued.partition_point(|it| matches!(it, ReplicaChange::Drain(_)));
+            self.queued.insert(drains, change);
+            self.has_work = true;
+        }
+    }
+
     /// Whether the replicas reflect all metadata that an earlier process can have seen.
     pub fn has_registered(&self) -> bool {
         self.has_registered
@@ -148,6 +179,10 @@ impl MetadataPublisher {
             if let Some(change) = self.queued.pop_front() {
                 self.budget = self.budget.saturating_sub(change.cost());
                 return Some(change);
+            }
+            if self.drain_deadline().is_some() {
+                self.has_work = false;
+                break;
             }
             let old = std::mem::replace(&mut self.image, Arc::clone(&view.image));
             self.applied_offset = old.provenance().last_offset;
@@ -177,7 +212,7 @@ impl MetadataPublisher {
     /// Brings a replica up to date that has arrived from another shard, where it reflected the
     /// metadata up to `offset`. Returns false, and does nothing, while this shard is behind that.
     pub fn adopt(&mut self, key: PartitionKey, offset: Offset, config: &DynamicConfig) -> bool {
-        if self.has_work || self.applied_offset < offset {
+        if self.has_work || self.drain_deadline().is_some() || self.applied_offset < offset {
             return false;
         }
         let (image, at) = (Arc::clone(&self.image), offset.plus(1));
@@ -213,7 +248,8 @@ impl MetadataPublisher {
         }
         // Configs come first: a shrunken ISR is judged by the new `min.insync.replicas`, as it was
         // when the controller chose the eligible leader replicas.
-        let mut changes = self.config_changes(old, &resources, config, is_hosted);
+        let mut first = self.config_changes(old, &resources, config, is_hosted);
+        let mut changes = Vec::new();
         // The quorum shard may have seen a deletion in an image that this shard has skipped.
         let offset = old.provenance().last_offset.plus(1);
         for change in view.image.topics_changed_since(old) {
@@ -230,13 +266,27 @@ impl MetadataPublisher {
                     let changed = changed_partitions(&old, &new);
                     for &(&partition, state) in &changed {
                         let key = PartitionKey { topic: new.id, partition };
-                        changes.extend(is_hosted(key).then(|| self.update(key, state, offset)));
+                        if !is_hosted(key) {
+                            continue;
+                        }
+                        let change = self.update(key, state, offset);
+                        // Coordinators retry their writes themselves, and without duplicates.
+                        let may_drain = self.has_registered && !is_internal(&new.name);
+                        let before = old.partition(partition).filter(|_| may_drain);
+                        match before.and_then(|it| drain_role(&view.image, it, state, self.node)) {
+                            Some(role) => {
+                                let planned = PlannedChange { key, role, change };
+                                first.push(ReplicaChange::Drain(Box::new(planned)));
+                            }
+                            None => changes.push(change),
+                        }
                     }
                     changes.extend(self.additions(view, config, is_hosted, &new, changed));
                 }
             }
         }
-        changes
+        first.append(&mut changes);
+        first
     }
 
     /// The deferred replicas that can be added now.
@@ -390,6 +440,7 @@ mod tests {
             ReplicaChange::Update(key, _) => ("update", key),
             ReplicaChange::Reconfigure(key, _) => ("reconfigure", key),
             ReplicaChange::Delete(key, _) => ("delete", key),
+            ReplicaChange::Drain(planned) => ("drain", planned.key),
         });
         changes.collect()
     }

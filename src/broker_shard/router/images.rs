@@ -1,12 +1,13 @@
 //! Applies metadata images to the components.
 
-use base::Uuid;
+use base::{Instant, Uuid};
 use broker_replicas::context::Context;
 use broker_replicas::logs::{NewLog, StoredLog};
 use broker_replicas::throttle::Side;
 use broker_services::cluster::{AssignedReplica, DynamicConfig, ReplicaChange};
 use broker_services::tiering::report_unserved_topics;
 use metadata::Image;
+use replication_rules::DrainRole;
 use shard_messages::Published;
 
 use super::Router;
@@ -113,6 +114,10 @@ impl Router {
                         self.assignments.reconcile(cx, key, directory);
                     }
                 }
+                ReplicaChange::Drain(planned) => {
+                    self.replicas.begin_drain(cx, planned.key, planned.role);
+                    self.publisher.postpone(cx.now.mono, *planned);
+                }
                 ReplicaChange::Reconfigure(key, config) => self.replicas.set_config(key, &config),
                 ReplicaChange::Delete(key, offset) => {
                     self.deletions.on_deleted(offset);
@@ -124,6 +129,15 @@ impl Router {
         if self.publisher.has_registered() {
             self.replicas.log_manager_mut().logs_mut().on_configs_current();
         }
+    }
+
+    /// Lets the next turn apply the planned changes whose drains are over.
+    #[cold]
+    pub(super) fn end_drains(&mut self, now: Instant) {
+        self.publisher.end_drains(now, |planned| match planned.role {
+            DrainRole::Leader => self.replicas.is_drained(planned.key),
+            DrainRole::Successor | DrainRole::Follower => !self.fetcher.is_served(planned.key),
+        });
     }
 
     fn add_replica(&mut self, cx: &mut Context<'_>, replica: AssignedReplica) {

@@ -1,6 +1,6 @@
 //! Starts and stops the components. `Lifecycle` has the stages.
 
-use base::Token;
+use base::{Instant, Token};
 use broker_replicas::context::Context;
 use shard_messages::Published;
 
@@ -40,6 +40,10 @@ impl Router {
             // The next start would take a log that is still to be deleted for a stray.
             self.publisher.lift_limit();
             self.apply_due_changes(cx, view);
+            while self.publisher.drain_deadline().is_some() {
+                self.end_drains(Instant::FAR_FUTURE);
+                self.apply_due_changes(cx, view);
+            }
         }
         if self.lifecycle.begin_closing(cx) {
             self.acceptor.close(cx);

@@ -192,6 +192,7 @@ impl Router {
     fn is_metadata_applied(&self) -> bool {
         self.publisher.has_registered()
             && !self.publisher.has_work()
+            && self.publisher.drain_deadline().is_none()
             && self.deletions.has_fresh_checkpoints()
     }
 

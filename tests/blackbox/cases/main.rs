@@ -63,6 +63,7 @@ mod registration;
 mod rejection;
 mod repair;
 mod replication;
+mod rolling_restarts_campaign;
 mod safe_stop;
 mod sasl;
 mod secured_cluster;

@@ -103,6 +103,18 @@ impl Cluster {
         assert_eq!(self.leader(topic, 0), replicas[0]);
     }
 
+    /// Sends a reassignment of partition 0 to its new first replica, and does not wait.
+    pub fn begin_reassignment(&mut self, topic: &str, replicas: &[usize]) {
+        let connection = self.connect(replicas[0]);
+        self.send(connection, 0, &requests::reassign(topic, 0, replicas));
+    }
+
+    /// Sends a preferred election of partition 0 to its preferred replica, and does not wait.
+    pub fn begin_election(&mut self, topic: &str) {
+        let connection = self.connect(self.partition(topic, 0).replicas[0].0 as usize - 1);
+        self.send(connection, 0, &requests::elect_preferred(topic, 0));
+    }
+
     /// The committed state of a partition.
     #[track_caller]
     pub fn partition(&self, topic: &str, index: i32) -> Arc<Partition> {

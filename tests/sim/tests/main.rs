@@ -10,6 +10,7 @@ mod damage_reports;
 mod demotion;
 mod dismissal;
 mod doubtful_reads;
+mod drains;
 mod fencing;
 mod groups;
 mod implicit_sessions;

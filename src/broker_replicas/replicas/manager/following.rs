@@ -8,6 +8,7 @@ use shard_messages::PartitionKey;
 use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::logs::{InvalidBatches, ReplicaEvent};
+use crate::replicas::drains::Drain;
 use crate::replicas::{FollowerLogs, StreamedLogs, follower};
 
 impl FollowerLogs for ReplicaManager {
@@ -125,6 +126,10 @@ impl ReplicaManager {
         let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
         let end = action.is_none().then_some(end);
         match action {
+            None if self.partitions[token].drain == Drain::AwaitingOutcomes => {
+                self.on_log_changed(token, LogChange::Any);
+                self.acknowledge_committed(cx, token);
+            }
             None => self.on_log_changed(token, LogChange::Any),
             Some(action) => self.truncate_follower(cx, token, action),
         }
@@ -176,7 +181,11 @@ impl ReplicaManager {
     fn truncate_follower(&mut self, cx: &mut Context<'_>, token: Token, action: OutOfRangeAction) {
         let partition = &self.partitions[token];
         assert!(partition.is_follower(), "a replica that does not follow truncates its log");
-        debug_assert!(!partition.has_waiters(), "a truncation may remove an unanswered append");
+        match action {
+            OutOfRangeAction::Continue => {}
+            OutOfRangeAction::Truncate(end) => self.fail_beyond(cx, token, end),
+            OutOfRangeAction::ResetTo(_) => self.fail_beyond(cx, token, Offset(0)),
+        }
         self.storage.truncate(cx, token, action);
     }
 

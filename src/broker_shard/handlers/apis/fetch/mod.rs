@@ -11,7 +11,7 @@ mod streaming;
 mod takeover;
 
 use acl::{Access, Operation, Resource};
-use base::{Duration, PartitionIndex};
+use base::{Duration, PartitionIndex, ShardId, TopicId};
 use broker_codecs::{
     Fetch, FetchKey, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey,
 };
@@ -19,7 +19,7 @@ use broker_replicas::context::Context;
 use broker_replicas::mail::LARGE_STEP_ITEMS;
 use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame};
-use shard_messages::{FetchMode, FetchSource, Fetched, ReadCause};
+use shard_messages::{FetchMode, FetchSource, Fetched, PartitionKey, ReadCause};
 
 use self::caller::{Caller, is_kafka_broker};
 use super::Api;
@@ -160,8 +160,22 @@ fn locate_as(
     authorize(cx, access, mode, &key.topic)?;
     match &key.topic {
         TopicKey::Name(name) => cx.locate(name, index),
-        TopicKey::Id(id) => cx.locate_by_id(*id, index),
+        TopicKey::Id(id) => match cx.locate_by_id(*id, index) {
+            Err(code) if mode.follower.is_some() => last_owner(cx, *id, index).ok_or(code),
+            route => route,
+        },
     }
+}
+
+/// A leader that a reassignment has removed still serves its followers while it drains.
+#[cold]
+fn last_owner(
+    cx: &Context<'_>,
+    topic: TopicId,
+    partition: PartitionIndex,
+) -> Option<(PartitionKey, ShardId)> {
+    let key = PartitionKey { topic, partition };
+    Some((key, cx.view?.placement.owner(key)?))
 }
 
 #[inline]

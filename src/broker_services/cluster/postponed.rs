@@ -1,0 +1,45 @@
+//! The planned changes of leader that wait while the old leader drains (decision 0101).
+
+use base::Instant;
+use replication_rules::{DRAIN_MAX, DrainRole};
+use shard_messages::PartitionKey;
+
+use super::publisher::ReplicaChange;
+
+/// A change of leader, and what this replica does until it applies that.
+#[derive(Debug)]
+pub struct PlannedChange {
+    pub key: PartitionKey,
+    pub role: DrainRole,
+    pub(super) change: ReplicaChange,
+}
+
+/// They all come from one image, so there is at most one per replica.
+#[derive(Debug, Default)]
+pub(super) struct Postponed {
+    /// In the order of their deadlines.
+    changes: Vec<(Instant, PlannedChange)>,
+}
+
+impl Postponed {
+    pub(super) fn add(&mut self, now: Instant, planned: PlannedChange) {
+        self.changes.push((now + DRAIN_MAX, planned));
+    }
+
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.changes.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Removes the changes whose drains have finished or timed out.
+    pub(super) fn take_due(
+        &mut self,
+        now: Instant,
+        is_drained: impl Fn(&PlannedChange) -> bool,
+    ) -> impl Iterator<Item = ReplicaChange> {
+        let is_due = move |(deadline, planned): &mut (Instant, PlannedChange)| {
+            *deadline <= now || is_drained(planned)
+        };
+        self.changes.extract_if(.., is_due).map(|(_, planned)| planned.change)
+    }
+}
