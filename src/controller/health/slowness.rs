@@ -246,6 +246,8 @@ impl Link {
         if ack.time >= LATE_TIME_MIN.max(self.usual.max(ack.fastest) * LATE_FACTOR) {
             self.late.set(now, slots);
             (self.late_time, self.fastest_time) = (ack.time, ack.fastest);
+        } else if ack.is_pending {
+            // It may still turn out to be late, so it says nothing about the usual time.
         } else if ack.time < self.usual {
             self.usual -= (self.usual - ack.time) / 4;
         } else {

@@ -252,6 +252,18 @@ fn synced_partitions_are_compared_only_with_their_own_past() {
 }
 
 #[test]
+fn the_first_half_of_a_late_acknowledgement_does_not_become_usual() {
+    let mut world = World::new(3, 2, &[]);
+    world.time_third(20, ([210, 210], 2, 100));
+    world.run(20, |id, since, it| {
+        let is_pending = since.subsec_millis() > 0;
+        let ack = AckTime { is_pending, ..ack_of_third(if is_pending { 450 } else { 900 }, 2) };
+        it.followers.extend((id != 3).then_some(ack));
+    });
+    assert_eq!(world.verdicts(), [(3, Cause::Slow, true)]);
+}
+
+#[test]
 fn a_new_controller_tests_a_distant_broker_against_its_own_earlier_times() {
     let mut world = World::new(3, 2, &[]);
     world.time_third(20, ([100, 100], 2, 100));
