@@ -12,9 +12,8 @@ use shard_messages::{AppendPartition, Appended, PartitionKey};
 
 use super::acks::{Slot, Waiter};
 use super::delegation::{Delegator, Jobs, Verdict, Worker};
-use super::drains::Drain;
 use super::guards::{VerificationGuard, Writer};
-use super::partition::Partition;
+use super::partition::{Drain, Partition};
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};

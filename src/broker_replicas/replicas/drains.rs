@@ -10,19 +10,6 @@ use super::append::ClientBatch;
 /// retry would wait for the same high watermark, so only the request's own timeout applies.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How a planned change of leader affects the Produce requests of one replica.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Drain {
-    #[default]
-    None,
-    /// It still leads, but sends new batches to its successor.
-    Refusing,
-    /// It is about to lead, and keeps the batches that arrive until then.
-    Holding,
-    /// It follows, and has appended batches as the leader whose outcome is not known yet.
-    AwaitingOutcomes,
-}
-
 /// The home shards' memory budgets bound it: records stay charged until they are written.
 #[derive(Debug, Default)]
 pub(super) struct Drains {

@@ -10,7 +10,6 @@ use replication_rules::{Leader, is_kept_out};
 use shard_messages::{AppendPartition, Appended, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
-use super::drains::Drain;
 use super::markers;
 use super::producer_limit::ProducerLimit;
 use super::validation::{ValidationCost, core_work};
@@ -50,6 +49,19 @@ pub(super) struct Partition {
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
     validation_cost: ValidationCost,
+}
+
+/// How a planned change of leader affects the Produce requests of one replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Drain {
+    #[default]
+    None,
+    /// It still leads, but sends new batches to its successor.
+    Refusing,
+    /// It is about to lead, and keeps the batches that arrive until then.
+    Holding,
+    /// It follows, and has appended batches as the leader whose outcome is not known yet.
+    AwaitingOutcomes,
 }
 
 /// What a health check leaves for the next one, and for the writes until then.

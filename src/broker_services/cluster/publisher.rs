@@ -8,6 +8,8 @@
 //! Nothing is postponed until the replicas reflect this process's registration. Before it, they may
 //! lead in the previous process's epochs, and clients and coordinators start when it is published.
 
+mod postponed;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -24,7 +26,8 @@ use replication_rules::drain_role;
 use shard_messages::{PartitionKey, Published};
 
 use super::dynamic_config::DynamicConfig;
-use super::postponed::{PlannedChange, Postponed};
+pub use postponed::PlannedChange;
+use postponed::Postponed;
 
 /// The cost of the changes that one turn applies: a few milliseconds.
 const COST_PER_TURN: Tunable = Tunable::new("metadata changes", 1, 2048);

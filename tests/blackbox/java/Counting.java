@@ -11,14 +11,18 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public class Counting {
     public static void main(String[] args) throws Exception {
-        Map<String, Object> settings = Map.of("bootstrap.servers", args[0], "enable.idempotence", args[2]);
+        Map<String, Object> settings =
+            Map.of("bootstrap.servers", args[0], "enable.idempotence", args[2]);
         AtomicLong failed = new AtomicLong(), longest = new AtomicLong();
         long sent = 0;
-        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+        var text = new StringSerializer();
+        try (var producer = new KafkaProducer<>(settings, text, text)) {
             int partitions = producer.partitionsFor(args[1]).size();
             for (; !Files.exists(Path.of(args[3])); sent++) {
                 long start = System.nanoTime();
-                producer.send(new ProducerRecord<>(args[1], (int) (sent % partitions), null, "" + sent), (stored, error) -> {
+                int partition = (int) (sent % partitions);
+                var record = new ProducerRecord<>(args[1], partition, "", "" + sent);
+                producer.send(record, (at, error) -> {
                     if (error != null) failed.incrementAndGet();
                     longest.accumulateAndGet((System.nanoTime() - start) / 1_000_000, Math::max);
                 });

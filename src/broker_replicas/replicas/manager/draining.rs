@@ -9,7 +9,7 @@ use super::ReplicaManager;
 use crate::context::Context;
 use crate::replicas::acks::Waiter;
 use crate::replicas::append::ClientBatch;
-use crate::replicas::drains::Drain;
+use crate::replicas::partition::Drain;
 use crate::replicas::waiters::Waiters;
 
 const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;

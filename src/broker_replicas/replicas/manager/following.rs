@@ -8,7 +8,7 @@ use shard_messages::PartitionKey;
 use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::logs::{InvalidBatches, ReplicaEvent};
-use crate::replicas::drains::Drain;
+use crate::replicas::partition::Drain;
 use crate::replicas::{FollowerLogs, StreamedLogs, follower};
 
 impl FollowerLogs for ReplicaManager {

@@ -4,7 +4,7 @@ use base::Instant;
 use replication_rules::{DRAIN_MAX, DrainRole};
 use shard_messages::PartitionKey;
 
-use super::publisher::ReplicaChange;
+use super::ReplicaChange;
 
 /// A change of leader, and what this replica does until it applies that.
 #[derive(Debug)]
