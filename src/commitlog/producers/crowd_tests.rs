@@ -51,12 +51,12 @@ fn a_flood_of_producers_takes_little_memory_and_none_is_forgotten() {
 }
 
 #[test]
-fn earlier_batches_are_kept_while_a_retry_is_likely_or_the_log_has_few_producers() {
+fn earlier_batches_are_kept_unless_memory_is_short_and_a_retry_is_unlikely() {
     // The producers, their idle time, whether memory is short, and the result of a retry.
     for (count, idle_ms, is_short, expected) in [
         (1_001, RETRY_WINDOW_MS - 1, true, "at 0"),
-        (1_001, RETRY_WINDOW_MS, false, "after 1"),
-        (1_000, DAY_MS - 1, false, "at 0"),
+        (1_001, RETRY_WINDOW_MS, false, "at 0"),
+        (1_001, DAY_MS - 1, false, "at 0"),
         (1, RETRY_WINDOW_MS, true, "after 1"),
     ] {
         let mut producers = Producers::default();

@@ -17,8 +17,6 @@ use super::idle::IdleEntry;
 pub const RETRY_WINDOW_MS: i64 = 900_000;
 /// A producer that has not written for this long becomes idle.
 const IDLE_AFTER_MS: i64 = 60_000;
-/// A log with no more idle producers keeps all their batches, unless memory is short.
-const UNTRIMMED_MAX: usize = 1_000;
 /// How many producers outlast an expiry check although their last timestamp has expired. A new
 /// replica or a replay makes all producers of a log look active, and they must not fill it.
 pub(super) const BACKDATED_MAX: usize = 1_000;
@@ -140,7 +138,7 @@ impl Producers {
         let (mut next, mut cost) = (None, 1);
         if let Some((index, chunk)) = self.idle.chunk_from(from) {
             next = self.idle.start_after(index);
-            let trims = expiry.early_before_ms.is_some() || self.idle.count() > UNTRIMMED_MAX;
+            let trims = expiry.early_before_ms.is_some();
             let mut summary = chunk.summary;
             if expiry.has_passed(summary.written_ms)
                 || expiry.is_early(summary.written_ms)
