@@ -224,7 +224,7 @@ impl Cleaner {
             let is_free = |token| logs.is_current(token) && !logs[token].is_cleaning();
             let next = match lane {
                 MAIN => self.backlog.next(is_free),
-                _ => self.backlog.next_express(self.limits.small_bytes_max(), is_free),
+                _ => self.backlog.next_express(|dirty| self.limits.is_small(dirty), is_free),
             };
             let Some(token) = next else { break };
             // The log may have changed since the scan.
@@ -300,9 +300,12 @@ impl Limits {
         self.buffer_bytes / COMPACTIONS_MAX
     }
 
-    fn small_bytes_max(self) -> u64 {
+    /// Whether one short round with the smallest map is enough. Each further round would rewrite
+    /// the log again.
+    fn is_small(self, dirty: &Cleanable) -> bool {
         let readable = self.bytes_per_second.map(|rate| (rate * SMALL_SECONDS_MAX) as u64);
-        readable.map_or(SMALL_BYTES_MAX, |bytes| bytes.min(SMALL_BYTES_MAX))
+        dirty.bytes <= readable.map_or(SMALL_BYTES_MAX, |bytes| bytes.min(SMALL_BYTES_MAX))
+            && dirty.map_bytes(self.load_factor) <= self.map_bytes_min()
     }
 }
 

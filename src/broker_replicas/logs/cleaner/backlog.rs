@@ -87,14 +87,14 @@ impl Backlog {
         self.first(|token, _, _| is_free(token))
     }
 
-    /// The same among the coordinators' logs, or else among those of at most `bytes_max`.
+    /// The same among the coordinators' logs, or else among the small ones.
     pub(super) fn next_express(
         &self,
-        bytes_max: u64,
+        is_small: impl Fn(&Cleanable) -> bool,
         is_free: impl Fn(Token) -> bool,
     ) -> Option<Token> {
         self.first(|token, entry, _| entry.is_coordinator && is_free(token))
-            .or_else(|| self.first(|token, _, dirty| dirty.bytes <= bytes_max && is_free(token)))
+            .or_else(|| self.first(|token, _, dirty| is_small(dirty) && is_free(token)))
     }
 
     /// Adds the counts of each log directory to `disks`, and returns the maxima.

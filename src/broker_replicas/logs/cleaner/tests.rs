@@ -75,6 +75,16 @@ fn a_small_log_uses_the_reserve_while_another_shard_has_the_whole_buffer() {
 }
 
 #[test]
+fn a_log_whose_records_may_not_fit_the_smallest_map_is_not_small() {
+    let mut test = TestLogs::new();
+    let [first, _] = dirty_logs(&mut test, ["t", "t"]);
+    let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
+    let mut cleaner = cleaner(cx, logs);
+    cleaner.limits.buffer_bytes = COMPACTIONS_MAX;
+    assert_eq!(scan(&mut cleaner, cx, logs), [Some(first), None]);
+}
+
+#[test]
 fn the_express_lane_takes_a_coordinators_log_first_and_whatever_its_size() {
     for is_throttled in [false, true] {
         let mut test = TestLogs::new();
