@@ -87,6 +87,11 @@ pub(super) fn run(
     if schedule.is_throttled {
         set_throttle(watch, "1000000000")?;
     }
+    if schedule.has_full_directory {
+        // A full directory can have gone offline at a restart, and returns only with another one.
+        watch.run.inject(Fault::Directory(schedule.broker, SECOND_DIRECTORY, None))?;
+        begin(watch, Trouble::Restart, schedule.broker, watch.run.now())?;
+    }
     Ok(observations)
 }
 
