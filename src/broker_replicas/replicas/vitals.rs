@@ -99,7 +99,10 @@ fn time_followers(
         let is_timed = || match position {
             Position::InSync => true,
             Position::CaughtUp => image.replica_demotion(node, state).is_some(),
-            Position::Behind => cx.view.is_some_and(|it| it.displaced.contains(&(key, node))),
+            Position::Behind => {
+                image.demotion(node).is_some()
+                    && cx.view.is_some_and(|it| it.displaced.contains(&(key, node)))
+            }
         };
         if let Some(directory) = state.directory_of(node)
             && (!it.is_pending || it.time >= REPORT_INTERVAL / 2)

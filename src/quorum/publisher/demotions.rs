@@ -3,22 +3,25 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, SortedSet};
+use base::{NodeId, SortedMap, SortedSet};
 use metadata::{Change, Demotion, Image, Rank, Remedy, TopicChange};
 use shard_messages::PartitionKey;
 
-/// The replicas of this node's partitions that have left the ISR under their broker's current
-/// demotion. An image cannot tell them from those that were already behind. A node that starts
-/// later knows of none, and treats them all as Kafka does.
+/// The replicas of this node's partitions that have left the ISR under their broker's demotion, and
+/// have not returned. An image cannot tell them from those that were already behind. A node that
+/// starts later knows of none, and treats them all as Kafka does.
 #[derive(Debug)]
 pub(super) struct Displaced {
     node: NodeId,
     replicas: Arc<SortedSet<(PartitionKey, NodeId)>>,
+    /// The epoch of each running broker that has been demoted. A replica stays displaced after the
+    /// demotion, because another fault may have kept it from catching up.
+    epochs: SortedMap<NodeId, i64>,
 }
 
 impl Displaced {
     pub(super) fn new(node: NodeId) -> Self {
-        Self { node, replicas: Arc::default() }
+        Self { node, replicas: Arc::default(), epochs: SortedMap::new() }
     }
 
     pub(super) fn replicas(&self) -> Arc<SortedSet<(PartitionKey, NodeId)>> {
@@ -27,21 +30,20 @@ impl Displaced {
 
     /// `topics` is the difference between the previous image and this one.
     pub(super) fn update(&mut self, image: &Image, topics: &[TopicChange]) {
-        // The stored list also covers the moment in which a new controller has not renewed it.
-        let demoted = SortedSet::from_iter(image.stored_demotions().filter_map(|it| {
-            let broker = image.broker(it.broker)?;
-            let is_running = broker.is_active() && broker.epoch == it.epoch;
-            (is_running && it.remedy == Remedy::Demote).then_some(it.broker)
-        }));
+        let demoted = || image.stored_demotions().filter(|it| it.remedy == Remedy::Demote);
+        self.epochs.extend(demoted().map(|it| (it.broker, it.epoch)));
+        self.epochs.retain(|id, epoch| {
+            image.broker(*id).is_some_and(|it| it.is_active() && it.epoch == *epoch)
+        });
         let stays = |(key, id): &(PartitionKey, NodeId)| {
             let partition = image.partition(key.topic, key.partition);
-            demoted.contains(id)
+            self.epochs.contains_key(id)
                 && partition.is_some_and(|it| it.replicas.contains(id) && !it.isr.contains(id))
         };
         if !self.replicas.iter().all(stays) {
             Arc::make_mut(&mut self.replicas).retain(stays);
         }
-        if demoted.is_empty() {
+        if demoted().next().is_none() {
             return;
         }
         for change in topics {
