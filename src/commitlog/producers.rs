@@ -133,7 +133,7 @@ impl Producers {
             bytes.put_i64(id.0);
             entry.encode(bytes);
         }
-        self.inherited.states().rev().for_each(|batch| snapshot::put_entry(bytes, &batch));
+        self.inherited.encode(bytes);
     }
 
     /// Reads the state inside the segment at `base`.
@@ -143,9 +143,7 @@ impl Producers {
         for _ in 0..reader.u32()? {
             producers.put(ProducerId(reader.i64()?), &Entry::decode(reader)?);
         }
-        while reader.remaining() > 0 {
-            producers.inherited.load(&snapshot::read_entry(reader)?);
-        }
+        producers.inherited = InheritedBatches::decode(reader)?;
         producers.restore_transactions();
         Ok(producers)
     }

@@ -6,15 +6,20 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use base::wire::{DecodeError, Reader};
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use bytes::BufMut;
 use records::BatchHeader;
 
 use super::entry::{EarlierBatch, ProducerState, Span, UNKNOWN_WRITE_TIME};
+use super::snapshot::{put_entry, read_entry};
 
 /// The batches of 2,000 producers, in 480 KB.
 pub(super) const INHERITED_MAX: usize = 10_000;
 /// More than twice the default of `delivery.timeout.ms`.
 const RETENTION_MS: i64 = 300_000;
+/// In a checkpoint, no batch has followed the snapshot that the log was loaded from.
+const UNKNOWN_EPOCH: i32 = i32::MIN;
 
 /// The batches from before the latest leader epoch that are no longer in their producer's cache.
 #[derive(Debug, Default)]
@@ -88,6 +93,27 @@ impl InheritedBatches {
     /// The batches in the form of a snapshot's entries, newest first.
     pub(super) fn states(&self) -> impl DoubleEndedIterator<Item = ProducerState> {
         self.batches.iter().rev().map(|it| it.span.state(it.id, it.epoch))
+    }
+
+    /// The last part of a segment checkpoint.
+    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.put_i32(self.epoch.map_or(UNKNOWN_EPOCH, |epoch| epoch.0));
+        bytes.put_i64(self.epoch_start.0);
+        self.states().rev().for_each(|batch| put_entry(bytes, &batch));
+    }
+
+    /// A checkpoint of release 0.4.0 lacks this part.
+    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut inherited = Self::default();
+        if reader.remaining() > 0 {
+            inherited.epoch =
+                Some(reader.i32()?).filter(|it| *it != UNKNOWN_EPOCH).map(LeaderEpoch);
+            inherited.epoch_start = Offset(reader.i64()?);
+        }
+        while reader.remaining() > 0 {
+            inherited.load(&read_entry(reader)?);
+        }
+        Ok(inherited)
     }
 
     pub(super) fn bytes(&self) -> usize {
