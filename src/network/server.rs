@@ -573,6 +573,11 @@ impl<S: Default> Server<S> {
         self.requests.get_mut(request)?.state.as_mut()
     }
 
+    /// The states of all pending requests.
+    pub fn states(&self) -> impl Iterator<Item = &S> {
+        self.requests.iter().filter_map(|(_, entry)| entry.state.as_ref())
+    }
+
     /// All pending requests.
     pub fn pending(&self) -> impl Iterator<Item = Token> {
         self.requests.iter().filter(|(_, entry)| entry.state.is_some()).map(|(token, _)| token)

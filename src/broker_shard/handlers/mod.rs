@@ -232,7 +232,7 @@ impl Handlers {
     /// Gauges of the resources in use, to detect leaks: without clients, each returns to zero.
     pub fn held(&self) -> Vec<(&'static str, u64)> {
         let mut held = self.requests.server().held();
-        held.push(("bytes of long polls", self.requests.long_poll_bytes() as u64));
+        held.push(("bytes of ended long polls", self.requests.leaked_poll_bytes() as u64));
         held.push(("implicit fetch sessions", self.caches.sessions.implicit.count() as u64));
         held
     }

@@ -104,8 +104,9 @@ impl<C> PendingRequests<C> {
         }
     }
 
-    pub(super) fn long_poll_bytes(&self) -> usize {
-        self.long_polls.used()
+    /// The memory of long polls that no pending request accounts for. Followers always have some.
+    pub(super) fn leaked_poll_bytes(&self) -> usize {
+        self.long_polls.used() - self.server.states().filter_map(|it| it.poll_bytes).sum::<usize>()
     }
 
     pub(super) fn server(&self) -> &Server<Pending<C>> {
