@@ -295,7 +295,9 @@ impl<C> PendingRequests<C> {
     /// Expires overdue requests, and ends long polls that must keep memory which others wait for.
     fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        for id in self.server.pending().collect::<Vec<_>>() {
+        // The first poll that leaves would hide the shortage from the others.
+        let pending = self.server.pending().map(|id| (id, self.server.blocks_others(id)));
+        for (id, blocks_others) in Vec::from_iter(pending) {
             self.next_deadline_check = Some(now + DEADLINE_CHECK_INTERVAL);
             let api = self.server.context(id).expect("the request is pending").api;
             let state = self.server.state_mut(id).expect("the request is pending");
@@ -303,10 +305,7 @@ impl<C> PendingRequests<C> {
                 if state.timer.is_none() {
                     self.set_timer(id, at);
                 }
-                if api.class == Class::Fetch
-                    && self.server.blocks_others(id)
-                    && !self.leave_request_budget(id)
-                {
+                if api.class == Class::Fetch && blocks_others && !self.leave_request_budget(id) {
                     self.overdue.push_back(id);
                 }
             } else if state.deadline.is_some_and(|deadline| deadline <= now) {
