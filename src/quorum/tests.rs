@@ -78,6 +78,10 @@ impl Machine for ScriptedShard {
                     return effects.push(Effect::Stopped);
                 }
             }
+            Event::Mesh { message: Message::Request { id, body: Request::Damage }, .. } => {
+                let body = Reply::Damage(Some(Box::default()));
+                return effects.reply(QUORUM, Message::Reply { id, body });
+            }
             Event::Stop => self.is_stopping = true,
             Event::Started => {}
             other => panic!("{other:?}"),

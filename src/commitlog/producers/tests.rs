@@ -174,14 +174,15 @@ fn the_batches_of_an_earlier_leader_are_remembered_within_limits() {
 fn unacknowledged_batches_outlast_elections_a_truncation_and_a_restart() {
     let mut bench = Bench::create(LogConfig { segment_bytes: 300, ..LogConfig::default() });
     // Five batches go to the first leader, and seven to each of the next two.
-    for sequence in 0..19 {
+    let write = |bench: &mut Bench, sequence: i32| {
         let builder = BatchBuilder::new(Offset(sequence.into()), Compression::None);
         let builder = builder.producer(ProducerId(1), ProducerEpoch(0), sequence);
         let mut builder = builder.leader_epoch(LeaderEpoch((sequence + 2) / 7));
         builder.append(&NewRecord::default());
         bench.log.append(bench.now, &[appended(&builder.build())]).expect("there is room");
         bench.run();
-    }
+    };
+    (0..19).for_each(|sequence| write(&mut bench, sequence));
     let known = |bench: &Bench| {
         let check = |sequence| bench.log.check_producer(&header_of((1, 0), sequence, 1));
         Vec::from_iter((0..19).filter(|it| verdict(check(*it)) == format!("at {it}")))
@@ -193,8 +194,7 @@ fn unacknowledged_batches_outlast_elections_a_truncation_and_a_restart() {
     let truncated = known(&bench);
     assert!(truncated.starts_with(&earlier), "{truncated:?}");
     assert!(truncated.ends_with(&[14, 15, 16, 17]), "{truncated:?}");
-    bench.log.append(bench.now, &[appended(&batch_of(Offset(18), (1, 0), 18, 1, 0))]).unwrap();
-    bench.run();
+    write(&mut bench, 18);
     let before = known(&bench);
     bench.log.write_checkpoint(Offset(19), &mut bench.out);
     bench.run();

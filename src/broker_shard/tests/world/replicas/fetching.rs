@@ -90,10 +90,12 @@ fn min_bytes_is_compared_with_the_backlog_of_all_owners() {
             (0, limit, limit, i32::MAX, false),
             (0, i32::MAX, limit, i32::MAX, false),
             (0, 2 * limit, i32::MAX, limit, false),
-            (0, 2 * limit + 1, i32::MAX, limit, true),
+            // Waiting cannot add to a partition that has filled its limit.
+            (0, 2 * limit + 1, i32::MAX, limit, false),
+            (8, 4 * value_bytes, i32::MAX, limit, false),
             (8, 2 * limit, i32::MAX, limit, true),
         ] {
-            let mut request = client::fetch_all("orders", &[(0, 0), (1, offset)], 1_000);
+            let mut request = client::fetch_all("orders", &[(0, offset), (1, offset)], 1_000);
             (request.min_bytes, request.max_bytes) = (min_bytes, max_bytes);
             for part in &mut request.topics[0].partitions {
                 part.partition_max_bytes = partition_max_bytes;
