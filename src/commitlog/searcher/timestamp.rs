@@ -186,6 +186,9 @@ impl TimestampSearch {
             };
             match self.timestamp {
                 Some(wanted) if largest >= wanted => return self.search_time_index(segments, at),
+                Some(wanted) if largest == NO_TIMESTAMP && may_hide(segments, at, wanted) => {
+                    return self.search_time_index(segments, at);
+                }
                 None if largest > largest_of_all.map_or(NO_TIMESTAMP, |(_, largest)| largest) => {
                     largest_of_all = Some((at, largest));
                 }
@@ -276,4 +279,12 @@ impl BatchScan {
         *budget = budget.saturating_sub(used);
         searched
     }
+}
+
+/// Recovery builds no indexes for a segment that it keeps for a repair, so only the modification
+/// time bounds its timestamps. An intact segment without index entries has few batches to walk.
+fn may_hide(segments: &Segments, at: usize, timestamp: i64) -> bool {
+    let segment = &segments[at];
+    let is_unindexed = segment.bytes > 0 && segment.offset_entries == 0;
+    is_unindexed && !segments.is_active(at) && timestamp <= segment.modified_ms
 }

@@ -181,6 +181,20 @@ fn recovery_keeps_a_corrupt_sealed_segment_for_its_repair() {
     assert_eq!(Vec::from_iter(cases.iter()), [Case::Leftover]);
 }
 
+#[test]
+fn a_search_by_timestamp_does_not_skip_a_kept_segment_without_indexes() {
+    let mut bench = healthy();
+    flip(&mut bench, 0, batch_bytes() + 70);
+    let mut disk = without_extensions(bench.close(), &["index", ".snapshot"]);
+    disk.newest = Some("00000000000000000000.log");
+    let mut bench = Bench::open(disk, config(), crashed());
+    assert!(bench.log.has_damaged_segments());
+    bench.log.find_timestamp(1, &mut bench.out).unwrap();
+    bench.run();
+    let Some(LogEvent::TimestampFound { found, .. }) = bench.events.pop() else { panic!() };
+    assert_eq!(found.map(|it| it.offset), Some(Offset(0)));
+}
+
 /// A transaction begins in the first segment, and is aborted at the end of the second.
 fn with_transaction() -> Bench {
     let mut bench = Bench::create(config());
