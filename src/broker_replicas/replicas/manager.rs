@@ -700,9 +700,13 @@ impl ReplicaManager {
         let log = &mut self.storage.logs_mut()[token];
         let Self { partitions, produces, operations, feed, .. } = self;
         let waiters = &mut Waiters { produces, operations, feed, token };
+        let before = log.high_watermark();
         if partitions[token].advance(cx, log, waiters) {
+            let is_awaited =
+                partitions[token].followers().is_some_and(|it| before < it.epoch_start());
+            let change = if is_awaited { LogChange::Any } else { LogChange::HighWatermark };
             self.feed.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
-            self.on_log_changed(token, LogChange::HighWatermark);
+            self.on_log_changed(token, change);
         }
     }
 

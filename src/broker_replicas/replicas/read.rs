@@ -147,7 +147,9 @@ impl Reader {
             self.throttle.record_read(now, replica, offset, fetched.bytes);
         }
         let is_stale = part.high_watermark < fetched.high_watermark.min(part.offset);
-        if is_stale && follower.awaits_high_watermark {
+        // The previous leader may have producers that wait for the outcome of its last batches.
+        let is_of_earlier_epoch = part.high_watermark < leader.epoch_start();
+        if is_stale && (follower.awaits_high_watermark || is_of_earlier_epoch) {
             fetched.readiness = Readiness::IMMEDIATE;
         }
         Ok(())

@@ -119,6 +119,21 @@ fn a_batch_that_the_successor_has_is_acknowledged_once_that_commits_it() {
 }
 
 #[test]
+fn the_outcome_of_a_batch_does_not_wait_for_a_long_poll() {
+    for pause_ms in [200, 450] {
+        let cluster = &mut cluster();
+        let pause = Fault::Pause(THIRD, Duration::from_millis(pause_ms));
+        cluster.runner.inject(pause).expect("it pauses");
+        let write = send(cluster, OLD, &request(1, -1, false));
+        cluster.run_ms(5);
+        cluster.begin_election("t");
+        cluster.run_ms(pause_ms + 150);
+        assert!(cluster.has_response(&write), "after a pause of {pause_ms} ms");
+        assert_eq!(outcome(cluster, write), ErrorCode::NONE);
+    }
+}
+
+#[test]
 fn a_batch_that_the_successor_lacks_is_refused() {
     let cluster = &mut cluster();
     block(cluster, (NEW, OLD), Direction::Responses, 1_000);

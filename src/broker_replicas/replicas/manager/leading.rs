@@ -65,7 +65,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns whether the follower is in the ISR and at the log end of all these partitions.
+    /// Returns whether the follower is in the ISR and at the log end of all these partitions, and
+    /// knows that the records of earlier leaders are committed.
     pub(super) fn record_progress(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,8 +85,10 @@ impl ReplicaManager {
             else {
                 continue;
             };
-            let is_in_isr = partition.followers().is_some_and(|it| it.is_in_isr(by.node));
-            level += usize::from(is_in_isr && part.offset == log.written_end_offset());
+            let is_settled = partition
+                .followers()
+                .is_some_and(|it| it.is_in_isr(by.node) && part.high_watermark >= it.epoch_start());
+            level += usize::from(is_settled && part.offset == log.written_end_offset());
             if has_regressed || self.operations.has_deletions() {
                 if has_regressed {
                     // A late request from a closed connection. The follower's session corrects it.
