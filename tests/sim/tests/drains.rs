@@ -102,6 +102,19 @@ fn exactly_the_acknowledged_batches_are_stored_in_every_planned_change() {
 }
 
 #[test]
+fn a_removed_leader_serves_followers_without_a_session() {
+    let configs = [("max.incremental.fetch.session.cache.slots", "0")];
+    let cluster = &mut Cluster::with_brokers(3, &configs);
+    cluster.create_topic("t", &[OLD, NEW, THIRD], &[]);
+    cluster.run_ms(2_000);
+    cluster.world().set_link(THIRD, Link { distance: Duration::from_millis(5), loss_percent: 0 });
+    let mut acknowledged =
+        write_during(cluster, -1, |it| it.begin_reassignment("t", &[NEW, THIRD]));
+    acknowledged.sort_unstable();
+    assert_eq!(stored(cluster), acknowledged);
+}
+
+#[test]
 fn a_batch_that_the_successor_has_is_acknowledged_once_that_commits_it() {
     let cluster = &mut cluster();
     cluster.runner.inject(Fault::Pause(THIRD, Duration::from_millis(2_500))).expect("it pauses");

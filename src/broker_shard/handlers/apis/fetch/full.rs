@@ -9,7 +9,7 @@ use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched, ReadCause, Rea
 
 use super::caller::is_plausible;
 use super::response::{self, apply_max_bytes};
-use super::{authorize, locate, repetition};
+use super::{authorize, locate, locate_as, repetition};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
 use crate::handlers::pending_fetch::Wait;
@@ -63,8 +63,12 @@ pub(super) fn start(
         let topic = find_topic(exchange, &mode, &run[0].0.topic);
         let routes = exchange.caches.routes.get_mut();
         for (key, position) in run.iter().cloned() {
-            let route =
+            let mut route =
                 topic.and_then(|it| routes.locate(&exchange.cx, it, PartitionIndex(key.partition)));
+            if route.is_err() && mode.follower.is_some() {
+                // The cached routes omit a removed leader that still drains.
+                route = locate_as(&exchange.cx, None, &mode, &key);
+            }
             let fetched = route.err().map(Fetched::rejected);
             entries.push(Entry { key, position, route, fetched });
         }
