@@ -17,7 +17,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let request: DescribeClusterRequest = frame.body()?;
     let (setup, now_ms) = (exchange.cx.setup, exchange.cx.now.wall_ms);
     let recording = network::describe_recording(&request, exchange.access(), |query| {
-        query.run(&setup.budgets.recorder, setup.node.0, setup.data_shards, now_ms)
+        query.run(&setup.shared.recorder, setup.node.0, setup.data_shards, now_ms)
     });
     if let Some(response) = recording {
         exchange.respond::<DescribeClusterRequest>(&response);

@@ -80,7 +80,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 
 /// It asks no other shard, so a flooded one cannot delay the answer.
 fn list_clients(exchange: &mut Exchange<'_>, request: PageRequest) {
-    let page = exchange.cx.setup.budgets.clients.page(exchange.cx.now.mono, request);
+    let page = exchange.cx.setup.shared.clients.page(exchange.cx.now.mono, request);
     let response = DescribeLogDirsResponse { unknown_tags: page.tags(), ..Default::default() };
     exchange.respond::<DescribeLogDirsRequest>(&response);
 }

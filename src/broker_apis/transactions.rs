@@ -88,7 +88,7 @@ impl Continuation for AwaitingId {
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
         let (now, quorum) = (exchange.cx.now.mono, exchange.cx.setup.quorum);
-        match exchange.cx.setup.budgets.producer_ids.take(now) {
+        match exchange.cx.setup.shared.producer_ids.take(now) {
             Allocation::Id(id) => (self.then)(exchange, Ok(id)),
             Allocation::Wait if now < self.until => {
                 exchange.set_timer(now + BLOCK_POLL_INTERVAL);
@@ -96,7 +96,7 @@ impl Continuation for AwaitingId {
             }
             Allocation::Wait | Allocation::Request => {
                 exchange.send_and_wait(quorum, ToQuorum(AllocateProducerIds), |exchange, block| {
-                    let ids = &exchange.cx.setup.budgets.producer_ids;
+                    let ids = &exchange.cx.setup.shared.producer_ids;
                     let id = block.ok().and_then(|block| ids.refill(block.first, block.length));
                     (self.then)(exchange, id.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
                 });

@@ -23,12 +23,13 @@ use shard_messages::{
     ListenerSetup, Message, PartitionKey, Placement, Published, QuorumRequest, Request,
 };
 
-use crate::budgets::{Budgets, Resources};
+use crate::budgets::Resources;
 use crate::context::Context;
 use crate::files::PendingFileSteps;
 use crate::inter_broker::InterBrokerClient;
 use crate::mail::Mail;
 use crate::setup::{LogDirectorySetup, Setup};
+use crate::shared_state::SharedState;
 
 /// The id of topic `t`.
 pub const TOPIC: TopicId = Uuid([1; 16]);
@@ -185,7 +186,7 @@ fn setup(settings: &str) -> Setup {
         is_xfs: false,
     };
     let config = BrokerConfig::parse(text.as_bytes()).expect("a valid config");
-    let budgets = Budgets::new(Resources {
+    let shared = SharedState::new(Resources {
         config: &config,
         data_shards: 2,
         data_cores: 2,
@@ -196,7 +197,7 @@ fn setup(settings: &str) -> Setup {
         producer_bytes_max: 256 << 20,
     });
     Setup {
-        budgets: Arc::new(budgets),
+        shared: Arc::new(shared),
         sasl: Default::default(),
         shard: ShardId(0),
         data_shards: 2,

@@ -28,5 +28,6 @@ pub mod repair;
 pub mod replicas;
 pub mod replication;
 pub mod setup;
+pub mod shared_state;
 pub mod throttle;
 pub mod topics;

@@ -8,7 +8,7 @@ use config::BrokerConfig;
 use io_api::Tuning;
 use shard_messages::ListenerSetup;
 
-use crate::budgets::Budgets;
+use crate::shared_state::SharedState;
 
 /// One of the node's log directories.
 #[derive(Clone, Debug)]
@@ -32,8 +32,8 @@ pub struct Setup {
     pub data_shards: u16,
     /// The quorum shard.
     pub quorum: ShardId,
-    /// The budgets that it shares with the other data shards.
-    pub budgets: Arc<Budgets>,
+    /// The budgets and tables that it shares with the other data shards.
+    pub shared: Arc<SharedState>,
     /// The node.
     pub node: NodeId,
     /// Its cluster.

@@ -61,8 +61,8 @@ impl Quota {
     pub fn of(side: Side, view: &Published, setup: &Setup) -> Self {
         let image = &*view.image;
         let rate = match side {
-            Side::Leader => setup.budgets.leader_throttle.clone(),
-            Side::Follower => setup.budgets.follower_throttle.clone(),
+            Side::Leader => setup.shared.leader_throttle.clone(),
+            Side::Follower => setup.shared.follower_throttle.clone(),
         };
         let bytes_per_second = side.bytes_per_second(setup.node, image);
         let mut quota = Self { rate, bytes_per_second, ..Self::default() };

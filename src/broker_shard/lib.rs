@@ -21,6 +21,7 @@ mod shard;
 mod shard_mover;
 mod topic_traffic;
 
-pub use broker_replicas::budgets::{Budgets, Resources};
+pub use broker_replicas::budgets::Resources;
 pub use broker_replicas::setup::{LogDirectorySetup, Setup};
+pub use broker_replicas::shared_state::SharedState;
 pub use shard::Shard;

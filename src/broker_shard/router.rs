@@ -112,7 +112,7 @@ impl Router {
             resignations: Resignations::default(),
             repairs: Box::new(Repairs::new(setup, random.fork("scrub"))),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
-                .with_log_limits(&setup.budgets.log_limits)
+                .with_log_limits(&setup.shared.log_limits)
                 .with_sasl(&setup.sasl)
                 .with_tls(&setup.config),
             lifecycle: Lifecycle::default(),

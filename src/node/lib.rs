@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::{Duration, LogLevels, Random, ShardId, Uuid};
 use broker_apis::APIS;
-use broker_shard::{Budgets, Resources, Setup, Shard};
+use broker_shard::{Resources, Setup, Shard, SharedState};
 use config::{BrokerConfig, RemoteMetadataTopic};
 use io_api::{Machine, Tuning};
 use quorum::{Quorum, QuorumParams};
@@ -104,7 +104,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     RemoteMetadataTopic::check(&plan.config).map_err(|error| error.to_string())?;
     let random = Random::new(plan.seed);
     let quorum = ShardId(plan.data_shards);
-    let mut budgets = Budgets::new(Resources {
+    let mut shared = SharedState::new(Resources {
         config: &plan.config,
         data_shards: plan.data_shards,
         data_cores: plan.data_cores,
@@ -114,11 +114,11 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         dirty_bytes_max: plan.dirty_bytes_max,
         producer_bytes_max: plan.producer_bytes_max,
     });
-    budgets.recorder = plan.recorder.clone();
-    let budgets = Arc::new(budgets);
+    shared.recorder = plan.recorder.clone();
+    let shared = Arc::new(shared);
     let mut machines = Vec::new();
     for shard in (0..plan.data_shards).map(ShardId) {
-        let setup = setup(plan, shard, quorum, &budgets);
+        let setup = setup(plan, shard, quorum, &shared);
         let random = random.fork(&format!("data {shard}"));
         let build: Build = Box::new(move || Box::new(Shard::new(setup, &APIS, random)));
         machines.push(NodeMachine { shard, role: Role::Data, build });
@@ -154,12 +154,12 @@ fn controller_memory_bytes(plan: &NodePlan) -> usize {
     }
 }
 
-fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId, budgets: &Arc<Budgets>) -> Setup {
+fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId, shared: &Arc<SharedState>) -> Setup {
     Setup {
         shard,
         data_shards: plan.data_shards,
         quorum,
-        budgets: Arc::clone(budgets),
+        shared: Arc::clone(shared),
         node: plan.config.node_id,
         cluster_id: Arc::clone(&plan.cluster_id),
         config: Arc::clone(&plan.config),

@@ -59,7 +59,7 @@ pub(crate) struct DiskBudgets {
 }
 
 impl LogBudgets {
-    pub(super) fn new(resources: Resources<'_>) -> Self {
+    pub(crate) fn new(resources: Resources<'_>) -> Self {
         let Resources { data_shards, log_directories, dirty_bytes_max, .. } = resources;
         let cache_bytes = CACHE_BYTES_MAX.min(resources.memory_bytes);
         Self::of(data_shards, log_directories, dirty_bytes_max, cache_bytes)

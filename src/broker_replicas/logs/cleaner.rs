@@ -71,7 +71,7 @@ struct Limits {
 
 impl Cleaner {
     pub(super) fn new(setup: &Setup, random: Random) -> Self {
-        let (budgets, limits) = (&setup.budgets.logs, Limits::of(&setup.config.simple));
+        let (budgets, limits) = (&setup.shared.logs, Limits::of(&setup.config.simple));
         let lane = |memory: &SharedMemory| Lane { memory: memory.waiter(), started: None };
         Self {
             is_enabled: setup.config.simple.log_cleaner_enable,

@@ -42,7 +42,7 @@ impl GroupCommit {
         let capacity = (JOURNAL_BYTES_PER_SHARD * u64::from(setup.data_shards))
             .min(JOURNAL_BYTES_MAX.get(setup.tuning).into());
         let directories = (0..).zip(setup.log_directories.iter()).map(|(index, it)| {
-            let rounds = setup.budgets.logs.disks[usize::from(index)].rounds.get_or_init(|| {
+            let rounds = setup.shared.logs.disks[usize::from(index)].rounds.get_or_init(|| {
                 let journal = Journal::new(&it.path, capacity);
                 Arc::new(Locked::new(Rounds::new(journal, setup.data_shards, setup.tuning)))
             });

@@ -135,7 +135,7 @@ impl LogSet {
             scheduler: Scheduler::new(setup),
             may_resume_more: false,
             short: Map::default(),
-            copy_rooms: setup.budgets.copy_rooms.clone(),
+            copy_rooms: setup.shared.copy_rooms.clone(),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -285,9 +285,9 @@ impl LogSet {
         }
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
-        log.set_corrupt_aside(&cx.setup.budgets.set_aside);
+        log.set_corrupt_aside(&cx.setup.shared.set_aside);
         log.guard_expiry(cx.expiry_guard());
-        log.share_cache_memory(&cx.setup.budgets.logs.caches);
+        log.share_cache_memory(&cx.setup.shared.logs.caches);
         if log.is_opening_existing() {
             *self.opened_existing.entry(log.directory()).or_default() += 1;
         }

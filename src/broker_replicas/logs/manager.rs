@@ -143,7 +143,7 @@ impl LogManager {
             searches: SliceQueue::default(),
             searching: SortedSet::new(),
             window: None,
-            windows: setup.budgets.windows.waiter(),
+            windows: setup.shared.windows.waiter(),
             deleting: Map::default(),
             deletion_order: SortedSet::new(),
             closing: SortedSet::new(),
@@ -243,7 +243,7 @@ impl LogManager {
         token: Token,
         start: (Offset, Option<&CopiedBatches>),
     ) -> bool {
-        let rate = cx.setup.budgets.repairs.clone();
+        let rate = cx.setup.shared.repairs.clone();
         self.logs
             .run(cx, token, |log, now, effects, _| log.start_repair(now, start, rate, effects));
         let is_repairing = self.logs[token].is_repairing();
@@ -398,7 +398,7 @@ impl LogManager {
     }
 
     pub fn release_caches(&mut self, setup: &Setup) {
-        self.retention.release_caches(&setup.budgets.logs.caches);
+        self.retention.release_caches(&setup.shared.logs.caches);
     }
 
     pub fn plan_segment_checkpoints(&mut self, now: Instant) {

@@ -42,7 +42,7 @@ struct Scan {
 impl ProducerExpiry {
     pub(super) fn new(setup: &Setup) -> Self {
         Self {
-            memory: setup.budgets.producer_memory.bytes.charge(0),
+            memory: setup.shared.producer_memory.bytes.charge(0),
             scan: None,
             is_check_due: false,
             next_scan: None,
@@ -96,7 +96,7 @@ impl ProducerExpiry {
     }
 
     fn start(&mut self, cx: &Context<'_>) -> Scan {
-        let node = &cx.setup.budgets.producer_memory;
+        let node = &cx.setup.shared.producer_memory;
         let now_ms = cx.expiry_guard().earliest_ms(cx.now);
         let early_before_ms = node.is_exceeded().then(|| node.early_before_ms(now_ms));
         let expires = std::mem::take(&mut self.is_check_due) || early_before_ms.is_some();
@@ -114,7 +114,7 @@ impl ProducerExpiry {
         budget: &mut usize,
     ) -> bool {
         if scan.expires {
-            let is_exceeded = cx.setup.budgets.producer_memory.is_exceeded();
+            let is_exceeded = cx.setup.shared.producer_memory.is_exceeded();
             let (early, bytes) =
                 (scan.early_before_ms.filter(|_| is_exceeded), log.producer_bytes());
             log.guard_expiry(cx.expiry_guard());
@@ -130,7 +130,7 @@ impl ProducerExpiry {
     }
 
     fn finish(&mut self, cx: &Context<'_>, scan: &Scan) {
-        let (node, now) = (&cx.setup.budgets.producer_memory, cx.now.mono);
+        let (node, now) = (&cx.setup.shared.producer_memory, cx.now.mono);
         self.memory.resize(scan.bytes);
         // Nothing expires early until every shard has trimmed its producers under this pressure.
         let oldest_ms = scan.early_before_ms.map_or(i64::MIN, |_| scan.oldest_ms);
@@ -189,8 +189,8 @@ mod tests {
     fn only_pressure_expires_producers_early_and_it_takes_the_oldest_of_all_logs() {
         let mut test = TestLogs::new();
         let mut expiry = ProducerExpiry::new(&test.shard.setup);
-        let budgets = std::sync::Arc::clone(&test.shard.setup.budgets);
-        let node = &budgets.producer_memory;
+        let shared = std::sync::Arc::clone(&test.shard.setup.shared);
+        let node = &shared.producer_memory;
         let tokens = [0, 1, 2].map(|index| test.open(index, config(&[])));
         for index in [1, 0, 2] {
             test.shard.now.wall_ms += RETRY_WINDOW_MS;

@@ -41,7 +41,7 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn new(setup: &Setup) -> Self {
-        let slots = setup.budgets.logs.disks.iter().map(|it| it.timestamp_loads.clone()).collect();
+        let slots = setup.shared.logs.disks.iter().map(|it| it.timestamp_loads.clone()).collect();
         Self {
             segments: None,
             producers: ProducerExpiry::new(setup),
@@ -178,7 +178,7 @@ mod tests {
     fn unread_logs_return_their_caches_once_the_memory_is_scarce() {
         let mut test = TestLogs::new();
         let mut retention = Retention::new(test.shard.cx().setup);
-        let memory = test.shard.cx().setup.budgets.logs.caches.clone();
+        let memory = test.shard.cx().setup.shared.logs.caches.clone();
         let token = test.open(0, config(&[]));
         for offset in (0..200).map(Offset) {
             // A reader that waits at the end has the next batch cached.

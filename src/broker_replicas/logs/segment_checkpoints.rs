@@ -53,7 +53,7 @@ struct Directory {
 
 impl SegmentCheckpoints {
     pub(super) fn new(setup: &Setup) -> Self {
-        let directories = setup.budgets.logs.disks.iter().map(|_| Directory::default()).collect();
+        let directories = setup.shared.logs.disks.iter().map(|_| Directory::default()).collect();
         Self { scan: None, waits: LogTable::default(), directories, next_at: None }
     }
 
@@ -106,7 +106,7 @@ impl SegmentCheckpoints {
                 self.waits.remove(token);
             }
             if directory.turn_at.is_none() && !directory.planned.is_empty() {
-                let turns = &setup.budgets.logs.disks[usize::from(index)].checkpoints;
+                let turns = &setup.shared.logs.disks[usize::from(index)].checkpoints;
                 let spacing = match logs.scheduler.is_saturated(index) {
                     true => directory.spacing * SATURATED_DIVISOR,
                     false => directory.spacing,
@@ -142,7 +142,7 @@ impl Directory {
         due.sort_unstable();
         due.truncate(count);
         let demand = (due.iter().map(|(bytes, _)| bytes.0).collect(), 2 * interval);
-        let turns = &setup.budgets.logs.disks[usize::from(index)].checkpoints;
+        let turns = &setup.shared.logs.disks[usize::from(index)].checkpoints;
         let others = turns.with(|it| it.exchange(now, setup.shard, demand));
         let larger = |bytes: u32| -> usize {
             others.iter().map(|demand| demand.partition_point(|other| *other > bytes)).sum()

@@ -22,11 +22,12 @@ use shard_messages::{
 
 pub(crate) use super::time_slices::{BYTES_PER_SLICE, SEARCHES_MAX};
 use super::{Batches, LogManager, LogUpdate, NewLog, PartitionConfig, StoredLog};
-use crate::budgets::{Budgets, Resources};
+use crate::budgets::Resources;
 use crate::context::Context;
 use crate::files::{FileStep, PendingFileSteps, ReplicaStep};
 use crate::mail::{Mail, Requester};
 use crate::setup::{LogDirectorySetup, Setup};
+use crate::shared_state::SharedState;
 
 pub(crate) const ME: ShardId = ShardId(0);
 pub(crate) const DIRTY_BYTES_MAX: u64 = 32 << 20;
@@ -58,7 +59,7 @@ impl TestShard {
             is_xfs: false,
         };
         let config = broker_config();
-        let budgets = Budgets::new(Resources {
+        let shared = SharedState::new(Resources {
             config: &config,
             data_shards: 1,
             data_cores: 1,
@@ -69,7 +70,7 @@ impl TestShard {
             producer_bytes_max: 256 << 20,
         });
         let setup = Setup {
-            budgets: Arc::new(budgets),
+            shared: Arc::new(shared),
             sasl: Default::default(),
             shard: ME,
             data_shards: 1,

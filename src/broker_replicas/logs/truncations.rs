@@ -35,12 +35,12 @@ impl Truncation {
         if logs.get(self.token).is_some_and(|log| log.is_open()) {
             let log = &mut logs[self.token];
             if let Some(end) = log.committed_end() {
-                log.set_truncated_aside(self.offset..end, cx.setup.budgets.set_aside.clone());
+                log.set_truncated_aside(self.offset..end, cx.setup.shared.set_aside.clone());
             } else if !matches!(self.extent, Extent::Restart(_))
                 && self.offset < log.unconfirmed_end()
             {
                 let offsets = self.offset..log.unconfirmed_end();
-                log.set_truncated_aside(offsets, cx.setup.budgets.set_aside.for_unconfirmed());
+                log.set_truncated_aside(offsets, cx.setup.shared.set_aside.for_unconfirmed());
             }
             logs.run(cx, self.token, |log, now, effects, events| match self.extent {
                 Extent::Full => log.truncate_fully_and_start_at(now, self.offset, effects, events),

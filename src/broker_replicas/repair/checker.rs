@@ -182,9 +182,9 @@ impl Reader {
             return;
         }
         let rate = match check_reason {
-            CheckReason::Scrub => &cx.setup.budgets.scrub,
-            CheckReason::Unverified => &cx.setup.budgets.verification,
-            _ => &cx.setup.budgets.repairs,
+            CheckReason::Scrub => &cx.setup.shared.scrub,
+            CheckReason::Unverified => &cx.setup.shared.verification,
+            _ => &cx.setup.shared.repairs,
         };
         let delay = rate.record(now, length.max(READ_COST_MIN) as usize);
         (self.is_reading, self.resume_at) = (true, Some(now + delay));

@@ -179,7 +179,7 @@ impl Repairer {
             self.damaged.remove(&key);
             return None;
         };
-        let Some(_permit) = cx.setup.budgets.rewrites.try_borrow(1) else {
+        let Some(_permit) = cx.setup.shared.rewrites.try_borrow(1) else {
             self.wake_at = Some(now + backoff(0));
             return None;
         };

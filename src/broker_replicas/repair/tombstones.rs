@@ -83,7 +83,7 @@ impl TombstoneScan {
                 None => return ScanProgress::Waiting,
                 Some(Outcome::Found { batches, .. }) => {
                     (self.remaining.start, self.has_advanced) = (batches.end(), true);
-                    cx.setup.budgets.repairs.record(now, batches.bytes());
+                    cx.setup.shared.repairs.record(now, batches.bytes());
                     self.stage = Stage::Collecting(Box::new(KeyPass::new(batches)));
                 }
                 // The replica's own damage must not prevent this repair.
@@ -95,7 +95,7 @@ impl TombstoneScan {
             },
             Stage::Collecting(pass) => {
                 if keys.collect(pass) {
-                    self.stage = Stage::Throttled(now + cx.setup.budgets.repairs.record(now, 0));
+                    self.stage = Stage::Throttled(now + cx.setup.shared.repairs.record(now, 0));
                 }
             }
         }

@@ -89,7 +89,7 @@ impl LeaderAppender {
             validating: SliceQueue::default(),
             sealing: SortedSet::new(),
             lacking_windows: VecDeque::new(),
-            windows: setup.budgets.windows.waiter(),
+            windows: setup.shared.windows.waiter(),
             budget: BYTES_PER_TURN,
             decoders: Decoders::default(),
             delegator: Delegator::new(setup.tuning),

@@ -62,7 +62,7 @@ impl Census {
         report.replicas.isr_expands = self.isr_expands;
         report.replicas.producer_refusals = self.producer_refusals;
         if cx.setup.is_primary() {
-            let node = &cx.setup.budgets.producer_memory;
+            let node = &cx.setup.shared.producer_memory;
             report.replicas.producer_bytes_max = node.bytes.limit() as u64;
             report.replicas.producers_expired_early = node.expired_early();
         }

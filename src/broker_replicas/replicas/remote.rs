@@ -53,7 +53,7 @@ impl RemoteReads {
     pub(super) fn new(setup: &Setup) -> Self {
         let (searches, counters, warnings) = Default::default();
         Self {
-            reader: RemoteReader::new(&setup.budgets.remote_reads).with_tuning(setup.tuning),
+            reader: RemoteReader::new(&setup.shared.remote_reads).with_tuning(setup.tuning),
             searches,
             counters,
             warnings,

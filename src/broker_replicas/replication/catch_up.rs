@@ -22,8 +22,8 @@ pub(super) struct CatchUp {
 impl CatchUp {
     pub(super) fn new(setup: &Setup) -> Self {
         Self {
-            rate: setup.budgets.follower_throttle.waiter(),
-            memory: setup.budgets.replica_fetches.catch_up.waiter(),
+            rate: setup.shared.follower_throttle.waiter(),
+            memory: setup.shared.replica_fetches.catch_up.waiter(),
             lacks_rate: false,
             lacks_memory: false,
         }

@@ -94,7 +94,7 @@ impl ReplicaFetcher {
             has_unprocessed: false,
             added: Vec::new(),
             throttle: Throttle::default(),
-            memory: setup.budgets.replica_fetches.clone(),
+            memory: setup.shared.replica_fetches.clone(),
             catch_up: CatchUp::new(setup),
             last_admitted: NodeId::NONE,
             encoder: Encoder::default(),

@@ -99,7 +99,7 @@ impl Coordinators {
                 setup.tuning,
             ),
             groups: CoordinatorHost::new(group_config, random, pending_max, setup.tuning),
-            rebalances: Rebalances::new(setup.budgets.rebalances.clone()),
+            rebalances: Rebalances::new(setup.shared.rebalances.clone()),
             transactions,
             share_writes: 0,
             marker_commands: VecDeque::new(),

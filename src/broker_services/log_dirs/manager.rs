@@ -394,13 +394,13 @@ impl LogDirManager {
         let reserve = self.reserves.get_mut(&index)?;
         let (before, is_measurement) = (reserve.state(), matches!(done.0, ReserveStep::Measure));
         let path = &cx.setup.log_directories[usize::from(index)].path;
-        let (_, set_aside_bytes) = cx.setup.budgets.set_aside.usage(path);
+        let (_, set_aside_bytes) = cx.setup.shared.set_aside.usage(path);
         reserve.count_set_aside(set_aside_bytes);
         if let Some(effect) = reserve.on_file(cx.now.mono, done, self.stage == Stage::Loaded) {
             cx.files.file(cx.effects, effect, |step| FileStep::Reserve(index, step));
         }
         if is_measurement {
-            cx.setup.budgets.copy_rooms[usize::from(index)].on_measured(reserve.measured());
+            cx.setup.shared.copy_rooms[usize::from(index)].on_measured(reserve.measured());
             // The preparation begins to change the directories, and may itself wait for space.
             if matches!(self.stage, Stage::Renaming { .. } | Stage::Loaded)
                 && let Some(retention) = self.set_aside.get_mut(&index)
@@ -483,7 +483,7 @@ impl LogDirManager {
         old: DiskSpace,
     ) -> Option<LogDirEvent> {
         let new = Some(self.reserves[&index].state()).filter(|new| *new != old)?;
-        cx.setup.budgets.copy_rooms[usize::from(index)].set_full(new.is_full());
+        cx.setup.shared.copy_rooms[usize::from(index)].set_full(new.is_full());
         let directory = cx.setup.log_directories[usize::from(index)].path.display();
         match new {
             DiskSpace::Available | DiskSpace::Low if !old.is_full() => {}

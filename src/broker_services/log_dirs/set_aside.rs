@@ -46,10 +46,10 @@ impl SetAsideRetention {
     /// Charges the files of earlier processes to the node's budget.
     pub(super) fn new(cx: &Context<'_>, index: u16, found: Vec<SetAsideFile>) -> Self {
         let (path, now) = (cx.setup.log_directories[usize::from(index)].path.clone(), cx.now.mono);
-        let room = cx.setup.budgets.copy_rooms[usize::from(index)].clone();
-        cx.setup.budgets.set_aside.set_room(&path, room.clone());
+        let room = cx.setup.shared.copy_rooms[usize::from(index)].clone();
+        cx.setup.shared.set_aside.set_room(&path, room.clone());
         for file in &found {
-            cx.setup.budgets.set_aside.set_size(&path, &file.name, Some(file.bytes));
+            cx.setup.shared.set_aside.set_size(&path, &file.name, Some(file.bytes));
         }
         if !found.is_empty() {
             let (directory, files) = (path.display(), found.len());
@@ -63,7 +63,7 @@ impl SetAsideRetention {
     /// Follows each measurement of the directory's free space, and so needs no timer.
     pub(super) fn on_measured(&mut self, cx: &mut Context<'_>) {
         let (now, Some(list_at)) = (cx.now.mono, self.list_at) else { return };
-        let new = cx.setup.budgets.set_aside.take_new(&self.path);
+        let new = cx.setup.shared.set_aside.take_new(&self.path);
         self.files.extend(new.into_iter().map(|file| (file, now)));
         if !self.files.is_empty()
             && self.settled_at <= now
@@ -100,7 +100,7 @@ impl SetAsideRetention {
             let found = entries.binary_search_by(|entry| entry.name.as_str().cmp(&file.name));
             let bytes = found.ok().map(|index| entries[index].length);
             if bytes != Some(file.bytes) {
-                cx.setup.budgets.set_aside.set_size(&self.path, &file.name, bytes);
+                cx.setup.shared.set_aside.set_size(&self.path, &file.name, bytes);
                 file.bytes = bytes.unwrap_or(0);
             }
             bytes.is_some()

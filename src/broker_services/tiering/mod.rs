@@ -70,11 +70,11 @@ impl Tiering {
     pub fn new(setup: &Setup, random: Random) -> Option<Box<Self>> {
         let config = Some(&setup.config).filter(|it| it.simple.remote_log_storage_system_enable)?;
         let topic = RemoteMetadataTopic::read(config.settings()).expect("the node checked it");
-        setup.budgets.remote_reads.set_downloads_max(downloads_max(threads(&config.simple)));
+        setup.shared.remote_reads.set_downloads_max(downloads_max(threads(&config.simple)));
         Some(Box::new(Self {
             manager: RemoteLogManager::new(
                 settings(setup, &config.simple, topic.partitions),
-                setup.budgets.remote_tasks.clone(),
+                setup.shared.remote_tasks.clone(),
                 random,
             ),
             topic: MetadataTopic::new(topic),
@@ -125,7 +125,7 @@ impl Tiering {
     pub fn reconfigure(&mut self, cx: &mut Context<'_>, config: &SimpleSettings) {
         self.manager.reconfigure(cx.now.mono, settings(cx.setup, config, self.topic.partitions()));
         let previous = std::mem::replace(&mut self.threads, threads(config));
-        cx.setup.budgets.remote_reads.set_downloads_max(downloads_max(self.threads));
+        cx.setup.shared.remote_reads.set_downloads_max(downloads_max(self.threads));
         if self.threads != previous && cx.setup.is_primary() {
             cx.effects.push(Effect::SetRemoteThreads(self.threads));
         }

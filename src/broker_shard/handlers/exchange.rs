@@ -239,7 +239,7 @@ impl<'a> Exchange<'a> {
     /// A Kafka follower that becomes the leader recognises only a producer's last five batches.
     #[inline]
     pub(super) fn limit_pipelining(&mut self) {
-        let has_kafka_followers = self.cx.setup.budgets.kafka_followers.exist(self.cx.now.mono);
+        let has_kafka_followers = self.cx.setup.shared.kafka_followers.exist(self.cx.now.mono);
         self.requests.server_mut().set_pipelining(!has_kafka_followers);
     }
 

@@ -63,7 +63,7 @@ impl Handlers {
             role: Role::Broker,
             apis: apis.descriptors(),
             listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
-            memory: setup.budgets.requests.clone(),
+            memory: setup.shared.requests.clone(),
             tuning: setup.tuning,
             request_bytes_max: setup.config.simple.socket_request_max_bytes,
             idle_ms_max: setup.config.simple.connections_max_idle_ms,
@@ -71,24 +71,22 @@ impl Handlers {
                 tracing::warn!(%peer, listener, suppressed, "{message}");
             },
         };
-        let mut requests = PendingRequests::new(settings, &setup.budgets.long_polls);
+        let mut requests = PendingRequests::new(settings, &setup.shared.long_polls);
         requests.server_mut().set_sasl(setup.sasl.clone());
-        requests.server_mut().count_clients_in(setup.budgets.clients.clone(), setup.data_shards);
+        requests.server_mut().count_clients_in(setup.shared.clients.clone(), setup.data_shards);
         requests.server_mut().set_inter_broker_listener(&setup.config.inter_broker_listener.0);
-        requests.server_mut().set_log_limits(&setup.budgets.log_limits);
+        requests.server_mut().set_log_limits(&setup.shared.log_limits);
         if setup.report_interval.is_some() {
             requests.server_mut().enable_metrics();
         }
-        *requests.server_mut().quotas_mut() = ClientQuotas::new(
-            Window::new(&setup.config.simple),
-            setup.budgets.client_usage.clone(),
-        );
-        let fetch_cache = setup.budgets.fetch_sessions.clone();
-        let implicit = setup.budgets.implicit_session_partitions.clone();
+        *requests.server_mut().quotas_mut() =
+            ClientQuotas::new(Window::new(&setup.config.simple), setup.shared.client_usage.clone());
+        let fetch_cache = setup.shared.fetch_sessions.clone();
+        let implicit = setup.shared.implicit_session_partitions.clone();
         let caches = Caches {
-            audit: setup.budgets.log_limits.denials.clone(),
+            audit: setup.shared.log_limits.denials.clone(),
             possible_changes: acl::PossibleChanges::new(
-                setup.budgets.log_limits.possible_changes.clone(),
+                setup.shared.log_limits.possible_changes.clone(),
             ),
             encoder: Default::default(),
             response_buffer: Vec::new(),
@@ -242,7 +240,7 @@ impl Handlers {
     }
 
     pub(crate) fn record(&mut self, setup: &Setup, image: Option<&Image>) {
-        self.requests.server_mut().record(&setup.budgets.recorder, setup.shard, image);
+        self.requests.server_mut().record(&setup.shared.recorder, setup.shard, image);
     }
 
     pub(crate) fn has_clients(&self, now: Instant) -> bool {

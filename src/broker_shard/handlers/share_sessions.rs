@@ -45,11 +45,11 @@ impl ShareSessions {
         member: &ShareMember,
         connection: SocketId,
     ) -> Result<(), ErrorCode> {
-        let budgets = &cx.setup.budgets;
+        let shared = &cx.setup.shared;
         let replaced = self.sessions.get_mut(member).map(|session| session.slot.split(1));
-        let slot = replaced.or_else(|| budgets.share_sessions.try_borrow(1));
+        let slot = replaced.or_else(|| shared.share_sessions.try_borrow(1));
         let slot = slot.ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
-        let weight = budgets.share_session_partitions.charge(0);
+        let weight = shared.share_session_partitions.charge(0);
         announce(cx, member, || ShareAction::OpenSession);
         self.close(cx, member);
         let session = Session {

@@ -70,7 +70,7 @@ impl Router {
     pub(super) fn reload_config(&mut self, cx: &mut Context<'_>, image: &Image) {
         self.config.reload(cx.setup, image);
         let move_rate = self.config.move_rate().map(|rate| rate as f64);
-        cx.setup.budgets.directory_moves.set_rate(cx.now.mono, move_rate);
+        cx.setup.shared.directory_moves.set_rate(cx.now.mono, move_rate);
         let settings = &self.config.current().simple;
         self.replicas
             .verifications()

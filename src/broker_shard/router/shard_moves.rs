@@ -38,7 +38,7 @@ impl Router {
         let connections = self.handlers.take_work(cx.now.mono);
         let foreign_work = self.replicas.take_foreign_work();
         let report = self.busy_time.attribute(&self.replicas, connections, foreign_work);
-        cx.setup.budgets.recorder.set_busy(cx.setup.shard, self.busy_time.recorded(&report));
+        cx.setup.shared.recorder.set_busy(cx.setup.shard, self.busy_time.recorded(&report));
         if cx.setup.data_shards > 1 && cx.setup.config.simple.corelane_shard_balancing_enable {
             cx.notify_move(Setup::PRIMARY, MoveNotice::Busy(report));
         }

@@ -159,7 +159,7 @@ impl Copier {
             }
             match logs[source].copy_next(position, cursor.read_bytes) {
                 CopyRead::Next { file, position, length } => {
-                    let rate = &cx.setup.budgets.directory_moves;
+                    let rate = &cx.setup.shared.directory_moves;
                     let throttle = self.throttle.get_or_insert_with(|| rate.waiter());
                     if cursor.is_urgent {
                         rate.record(cx.now.mono, length as usize);

@@ -75,7 +75,7 @@ struct Directory {
 
 impl Scheduler {
     pub(super) fn new(setup: &Setup) -> Self {
-        let (budgets, tuning) = (&setup.budgets.logs, setup.tuning);
+        let (budgets, tuning) = (&setup.shared.logs, setup.tuning);
         let limit = |it: Tunable| it.count(tuning);
         let slots = |of: fn(&DiskBudgets) -> &SharedMemory| {
             budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
@@ -109,7 +109,7 @@ impl Scheduler {
         for (index, it) in (0..).zip(&mut self.directories) {
             it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
             it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
-            let budgets = &setup.budgets.logs.disks[usize::from(index)];
+            let budgets = &setup.shared.logs.disks[usize::from(index)];
             let is_behind = self.write_back.is_full(index)
                 || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
             budgets.load.with(|load| {
@@ -137,7 +137,7 @@ impl Scheduler {
         let yields = self.directories.iter().any(|it| it.is_saturated && it.defers_work)
             && (0..self.directories.len() as u16).all(has_space);
         self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload, yields));
-        let memory = setup.budgets.logs.memory.with(|latest| {
+        let memory = setup.shared.logs.memory.with(|latest| {
             *latest = sample.memory.or(*latest);
             *latest
         });

@@ -10,12 +10,12 @@ impl Scheduler {
     pub(crate) fn report(&self, setup: &Setup) -> Vec<DiskWork> {
         let work = |(index, it): (u16, &Directory)| {
             let path = &setup.log_directories[usize::from(index)].path;
-            let usage = setup.is_primary().then(|| setup.budgets.set_aside.usage(path));
+            let usage = setup.is_primary().then(|| setup.shared.set_aside.usage(path));
             let of_node = usage.map(|(set_aside_files, set_aside_bytes)| DiskWork {
                 set_aside_files,
                 set_aside_bytes,
                 write_bytes_per_second: it.write_rate,
-                dirty_limit_bytes: setup.budgets.logs.dirty_cap_bytes(),
+                dirty_limit_bytes: setup.shared.logs.dirty_cap_bytes(),
                 write_backs: it.sample.write_backs.0,
                 write_back_micros: it.sample.write_backs.1.as_micros() as u64,
                 syncs: it.sample.syncs.0,

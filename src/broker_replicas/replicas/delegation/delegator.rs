@@ -102,7 +102,7 @@ impl Delegator {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let elapsed = elapsed.max(io_api::BUSY_SAMPLE_INTERVAL);
         let load = (busy + std::mem::take(&mut self.waited).div_duration_f32(elapsed)).min(1.0);
-        let cores = &setup.budgets.spare_cores;
+        let cores = &setup.shared.spare_cores;
         cores.publish(now, setup.shard, load);
         self.workers.clear();
         let limit = WORKER_LOAD_MAX.min(load - LOAD_GAP_MIN.get(self.tuning) as f32 / 1e6);
@@ -147,7 +147,7 @@ impl Delegator {
         Jobs(jobs): &mut Jobs,
     ) {
         // The other half is for the jobs in progress, whose results would be lost.
-        let rebuilt = &cx.setup.budgets.spare_cores.rebuilt;
+        let rebuilt = &cx.setup.shared.spare_cores.rebuilt;
         if config.compression.is_some() && rebuilt.used() > rebuilt.limit() / 2 {
             return;
         }
@@ -256,7 +256,7 @@ impl Delegator {
     /// The shard with the fewest jobs. The owner loses a tie. If there are more workers than cores,
     /// only the first ones count, and one core stays free for requests.
     fn choose_worker(&mut self, setup: &Setup) -> Option<(ShardId, Loan)> {
-        let cores = &setup.budgets.spare_cores;
+        let cores = &setup.shared.spare_cores;
         let active = self.workers.len().min(cores.workers_max);
         let counts = || self.workers.range(..active).map(|it| cores.slots(*it).used()).enumerate();
         let (index, fewest) =

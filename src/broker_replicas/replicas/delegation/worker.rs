@@ -9,9 +9,9 @@ use records::Decoders;
 use shard_messages::Request;
 
 use super::job::{Accepted, Assignment, Job, SLICE};
-use crate::budgets::Budgets;
 use crate::context::Context;
 use crate::replicas::validation::{Validation, core_work};
+use crate::shared_state::SharedState;
 
 /// Work on a job counts as progress for those behind it up to this amount. Beyond it their owners
 /// take them back, because one batch can take many seconds.
@@ -47,7 +47,7 @@ impl Worker {
         while let Some(first) = self.assignments.front().filter(|_| budget > 0) {
             let (owner, before) = (first.owner, budget);
             if let Some(job) = first.job.upgrade() {
-                let result = self.advance(&cx.setup.budgets, &job, &mut budget, decoders);
+                let result = self.advance(&cx.setup.shared, &job, &mut budget, decoders);
                 if owner != cx.setup.shard {
                     self.foreign_work += core_work(before - budget) as u64;
                 }
@@ -68,7 +68,7 @@ impl Worker {
     /// It never waits for memory: the owner has a queue for that.
     fn advance(
         &mut self,
-        budgets: &Budgets,
+        shared: &SharedState,
         job: &Job,
         budget: &mut usize,
         decoders: &mut Decoders,
@@ -84,12 +84,12 @@ impl Worker {
                 let (batch, work) = (validation.batch().clone(), validation.work());
                 let is_rebuilt = batch.bytes().as_ptr() != job.records.as_ptr();
                 let memory = match is_rebuilt {
-                    true => budgets.spare_cores.rebuilt.try_borrow(batch.size()).map(Some),
+                    true => shared.spare_cores.rebuilt.try_borrow(batch.size()).map(Some),
                     false => Some(None),
                 };
                 Poll::Ready(memory.map(|_memory| Accepted { batch, max_timestamp, work, _memory }))
             }
-            Ok(None) if !validation.borrow_window(&mut window, &budgets.windows) => {
+            Ok(None) if !validation.borrow_window(&mut window, &shared.windows) => {
                 Poll::Ready(None)
             }
             Ok(None) => {

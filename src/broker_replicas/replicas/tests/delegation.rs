@@ -33,7 +33,7 @@ impl Node {
 
     fn on_cores(cores: usize, workers: u16, configs: &[(&str, &str)]) -> Self {
         let mut setup = TestShard::new().setup;
-        Arc::get_mut(&mut setup.budgets).unwrap().spare_cores =
+        Arc::get_mut(&mut setup.shared).unwrap().spare_cores =
             SpareCores::new(workers + 1, cores, 8 << 20);
         let fixture = |id| {
             let mut shard = TestShard::new();
@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn cores(&self) -> &SpareCores {
-        &self.owner.shard.setup.budgets.spare_cores
+        &self.owner.shard.setup.shared.spare_cores
     }
 
     fn sample(&mut self, busy: f32) -> f32 {
@@ -267,7 +267,7 @@ fn a_worker_borrows_a_large_window_or_returns_the_batch() {
     for is_exhausted in [false, true] {
         let mut node = Node::new(1, &[]);
         node.produce([large.clone()]);
-        let windows = node.owner.shard.setup.budgets.windows.clone();
+        let windows = node.owner.shard.setup.shared.windows.clone();
         let held = windows.charge(if is_exhausted { windows.limit() } else { 0 });
         node.produce([large.clone()]);
         let mut has_borrowed = false;

@@ -20,7 +20,7 @@ pub(super) fn compressed(plain_bytes: usize) -> Bytes {
 
 impl Fixture {
     fn windows(&mut self) -> SharedMemory {
-        self.shard.cx().setup.budgets.windows.clone()
+        self.shard.cx().setup.shared.windows.clone()
     }
 
     /// Runs the retry that is due. Returns the most memory that was lent.

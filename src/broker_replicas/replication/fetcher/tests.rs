@@ -361,11 +361,11 @@ fn a_large_response_is_applied_over_several_turns_before_the_next_fetch() {
 
 /// The 63 shards of a node. Each follows 20 partitions of broker 2, outside their ISR.
 fn lagging_node(configs: &[(i8, &str, &str, &str)]) -> Vec<Harness> {
-    let budgets = Fixture::new("").setup.budgets;
+    let shared = Fixture::new("").setup.shared;
     let shard = |_| {
         let mut harness = Harness::new(0);
         let Harness { fixture, fetcher, .. } = &mut harness;
-        fixture.setup.budgets = budgets.clone();
+        fixture.setup.shared = shared.clone();
         *fetcher = ReplicaFetcher::new(&fixture.setup);
         fixture.replay(TopicRecord { name: "u".into(), topic_id: LAGGING, ..Default::default() });
         for partition_id in 0..20 {
@@ -497,6 +497,6 @@ fn a_stream_acknowledges_a_new_log_start_offset_but_no_high_watermark() {
         assert_eq!(stream.next_request_at(None), Some(Instant::ZERO), "it confirms the response");
         assert_eq!(stream.update(&mut session, &mut stale, |_| true, &logs), Some(true));
         assert_eq!(session.last_update().changed.len(), listed, "{offsets:?}");
-        stream.next_request(&fixture.setup.budgets.replica_fetches);
+        stream.next_request(&fixture.setup.shared.replica_fetches);
     }
 }

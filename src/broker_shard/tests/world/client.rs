@@ -53,7 +53,7 @@ pub(crate) struct World {
     starts: u64,
     report_interval: Option<Duration>,
     /// Of the running process.
-    pub(crate) budgets: Option<Arc<broker_shard::Budgets>>,
+    pub(crate) shared: Option<Arc<broker_shard::SharedState>>,
     turns: Turns,
     /// Received bytes that have not been returned as a response yet.
     inboxes: Vec<(ClientSocket, BytesMut)>,
@@ -142,7 +142,7 @@ impl World {
             seed,
             starts,
             report_interval: None,
-            budgets: None,
+            shared: None,
             turns: Turns::default(),
             inboxes,
         };
@@ -343,7 +343,7 @@ impl World {
         let mut machines = Vec::new();
         let setup =
             setup(self.shards, self.directories, self.coordinator_requests_max, self.settings);
-        self.budgets = Some(Arc::clone(&setup.budgets));
+        self.shared = Some(Arc::clone(&setup.shared));
         for shard in 0..self.shards {
             let machine = Shard::new(
                 Setup {
@@ -648,7 +648,7 @@ fn setup(
     );
     let address = Fake::<Message>::address(sim_driver::NodeId::default(), PORT);
     let config = BrokerConfig::parse(text.as_bytes()).expect("valid");
-    let budgets = broker_shard::Budgets::new(broker_shard::Resources {
+    let shared = broker_shard::SharedState::new(broker_shard::Resources {
         config: &config,
         data_shards,
         data_cores: data_shards.into(),
@@ -659,7 +659,7 @@ fn setup(
         producer_bytes_max: 256 << 20,
     });
     Setup {
-        budgets: Arc::new(budgets),
+        shared: Arc::new(shared),
         sasl: Default::default(),
         shard: Setup::PRIMARY,
         data_shards,

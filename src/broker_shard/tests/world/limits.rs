@@ -47,7 +47,7 @@ fn abandoned_joins_do_not_block_producers() {
 fn joins_borrow_from_the_node_until_they_are_answered() {
     let mut world = World::new(1, 2, FaultPlan::fault_free());
     world.create_topic("__consumer_offsets", 1);
-    let memory = world.budgets.as_ref().unwrap().rebalances.clone();
+    let memory = world.shared.as_ref().unwrap().rebalances.clone();
     memory.set_limit(100_000);
     let mut large = join();
     large.protocols[0].metadata = vec![0; 20_000].into();

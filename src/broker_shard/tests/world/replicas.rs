@@ -491,7 +491,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None, is_xfs: false };
     let config = BrokerConfig::parse(text.as_bytes()).expect("valid");
     let memory_bytes = usize::try_from(config.simple.queued_max_request_bytes).unwrap_or(128 << 20);
-    let budgets = broker_shard::Budgets::new(broker_shard::Resources {
+    let shared = broker_shard::SharedState::new(broker_shard::Resources {
         config: &config,
         data_shards: 1,
         data_cores: 1,
@@ -502,7 +502,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         producer_bytes_max: 256 << 20,
     });
     Setup {
-        budgets: Arc::new(budgets),
+        shared: Arc::new(shared),
         sasl: Default::default(),
         shard: ShardId(0),
         data_shards: 1,

@@ -80,7 +80,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
         && request.received.is_none()
         && is_kafka_broker(exchange, follower)
     {
-        exchange.cx.setup.budgets.kafka_followers.on_fetch(exchange.cx.now.mono);
+        exchange.cx.setup.shared.kafka_followers.on_fetch(exchange.cx.now.mono);
     }
     let received = caller.responses_received();
     let split = received
