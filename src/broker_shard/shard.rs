@@ -8,6 +8,7 @@ use broker_replicas::files::PendingFileSteps;
 use broker_replicas::mail::Mail;
 use broker_replicas::setup::Setup;
 use io_api::{Effect, Effects, Event, FileOutcome, IoRates, IoSample, Machine, SocketId, Token};
+use protocol::health::OBSERVER_PAUSE;
 use shard_messages::{Message, Published};
 
 use crate::handlers::apis::ApiTable;
@@ -22,6 +23,8 @@ pub struct Shard {
     files: PendingFileSteps,
     /// The wake-up that the driver has been asked for.
     wake_at: Instant,
+    /// When the next turn is due at the latest. A much later one follows a pause.
+    due_at: Instant,
     /// Whether this turn has done more than account for sent bytes.
     has_turn_work: bool,
     router: Router,
@@ -35,6 +38,7 @@ impl Shard {
             mail: Mail::new(setup.shard),
             files: PendingFileSteps::default(),
             wake_at: Instant::FAR_FUTURE,
+            due_at: Instant::FAR_FUTURE,
             has_turn_work: false,
             router: Router::new(&setup, apis, random),
             setup,
@@ -79,6 +83,7 @@ impl Shard {
         router.end_of_turn(cx);
         cx.mail.end_of_turn();
         let next = if cx.mail.has_local() { now.mono } else { router.next_timer(now.mono) };
+        self.due_at = next.max(now.mono);
         if std::mem::replace(&mut self.wake_at, next) != next {
             effects.push(Effect::WakeAt(next));
         }
@@ -89,7 +94,10 @@ impl Shard {
         now: Now,
         effects: &'a mut Effects<Message>,
     ) -> (&'a mut Router, Context<'a>) {
-        let Self { setup, view, mail, files, router, .. } = self;
+        let Self { setup, view, mail, files, router, due_at, .. } = self;
+        if *due_at < now.mono && now.mono.since(*due_at) > OBSERVER_PAUSE {
+            router.replicas.on_resumed(now.mono);
+        }
         let (view, image) = (view.as_deref(), view.as_ref().map(|view| &*view.image));
         (router, Context { now, effects, mail, files, setup, view, image, last_topic: None.into() })
     }

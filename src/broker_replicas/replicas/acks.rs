@@ -125,6 +125,13 @@ impl Acks {
         self.replicating.pop_front_if(|ack| ack.end_offset <= high_watermark)
     }
 
+    /// Removes the appends that wait for the ISR although they do not need it.
+    pub(super) fn take_held(&mut self) -> VecDeque<PendingAck> {
+        let (kept, held) = self.replicating.drain(..).partition(|ack| ack.needs_all);
+        self.replicating = kept;
+        held
+    }
+
     /// The partition has lost its followers, so local storage is enough.
     pub(super) fn skip_replication(&mut self) {
         self.replicating.drain(..).rev().for_each(|ack| self.storing.push_front(ack));

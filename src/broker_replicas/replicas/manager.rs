@@ -6,6 +6,7 @@ mod draining;
 mod following;
 mod leading;
 mod remote_reads;
+mod resuming;
 mod shard_moves;
 mod tier_logs;
 mod verification;
@@ -43,6 +44,7 @@ use super::partition::Drain;
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
 use super::read::Reader;
+use super::recent_pause::RecentPause;
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
@@ -78,6 +80,7 @@ pub struct ReplicaManager {
     deferred: Deferred,
     diversion: Diversion,
     drains: Drains,
+    pause: RecentPause,
     expiry: Expiry,
     isr_changes: IsrChanges,
     followers: Followers,
@@ -108,6 +111,7 @@ impl ReplicaManager {
             deferred: Deferred::default(),
             diversion: Diversion::default(),
             drains: Drains::default(),
+            pause: RecentPause::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
             followers: Followers::default(),
@@ -189,6 +193,7 @@ impl ReplicaManager {
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
         self.fail_unconfirmed(cx);
+        self.release_acks(cx);
         self.sweep(cx);
     }
 
@@ -256,6 +261,7 @@ impl ReplicaManager {
             self.verifier.next_timer(),
             self.appender.next_timer(),
             self.drains.next_timer(),
+            self.pause.next_timer(),
         ];
         Instant::earliest(timers)
     }
@@ -343,6 +349,9 @@ impl ReplicaManager {
 
     #[inline(always)]
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
+        if self.pause.is_in_doubt() && !batch.part.needs_all {
+            self.hold_acks(token);
+        }
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
         let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
         logs[token].guard_expiry(cx.expiry_guard());

@@ -30,6 +30,7 @@ mod partitions;
 mod produce_purgatory;
 mod producer_limit;
 mod read;
+mod recent_pause;
 mod remote;
 mod share_feed;
 mod subscriptions;

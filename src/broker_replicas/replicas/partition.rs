@@ -42,6 +42,8 @@ pub(super) struct Partition {
     /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
     skips_epoch_checks: bool,
     acks: Acks,
+    /// Whether writes with `acks=1` wait for the followers too, because the shard was paused.
+    holds_acks: bool,
     pub(super) drain: Drain,
     pub(super) watch: Watch,
     pub(super) producer_limit: ProducerLimit,
@@ -103,6 +105,7 @@ impl Default for Partition {
             leader_high_watermark: None,
             skips_epoch_checks: false,
             acks: Acks::default(),
+            holds_acks: false,
             drain: Drain::None,
             watch: Watch::default(),
             producer_limit: ProducerLimit::default(),
@@ -524,7 +527,7 @@ impl Partition {
         {
             while let Some(ack) = self.acks.pop_replicated(log.high_watermark()) {
                 sink.replicated_by(leader.last_mover());
-                let error = match self.is_under_min_isr(log) {
+                let error = match ack.needs_all && self.is_under_min_isr(log) {
                     true => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
                     false => ErrorCode::NONE,
                 };
@@ -564,7 +567,8 @@ impl Partition {
                 sink.reach(cx, ack.waiter, Milestone::Written);
             }
             sink.reach(cx, ack.waiter, Milestone::Stored);
-            if self.is_replicated() && ack.needs_all {
+            let is_held = self.holds_acks && matches!(ack.waiter, Waiter::Produce(_));
+            if self.is_replicated() && (ack.needs_all || is_held) {
                 self.acks.await_replication(ack);
             } else {
                 committed = (!self.is_replicated()).then_some(ack.end_offset);
@@ -613,6 +617,31 @@ impl Partition {
         }
         if self.acks.is_empty() {
             self.drain = Drain::None;
+        }
+    }
+
+    /// Lets writes with `acks=1` wait for the followers, if one of them could have replaced this
+    /// leader. Returns whether that is new.
+    pub(super) fn hold_acks(&mut self) -> bool {
+        self.isr_len().is_some_and(|it| it > 1) && !std::mem::replace(&mut self.holds_acks, true)
+    }
+
+    pub(super) fn holds_acks(&self) -> bool {
+        self.holds_acks
+    }
+
+    /// Acknowledges the held writes, unless another leader now decides on them.
+    pub(super) fn release_acks(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &ManagedLog,
+        sink: &mut impl AckSink,
+    ) {
+        self.holds_acks = false;
+        if self.is_leader {
+            for ack in self.acks.take_held() {
+                sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
+            }
         }
     }
 
