@@ -43,7 +43,7 @@ use network::{ConnectionWork, Role, ServerSettings};
 use pending::PendingRequests;
 use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
-use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Reply};
+use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Published, Reply};
 use telemetry::{FollowerConnection, ServerReport};
 
 use crate::topic_traffic::TopicTraffic;
@@ -394,10 +394,16 @@ impl Handlers {
         }
     }
 
+    /// Forgets the owners of partitions, unless they are the same in both views.
+    pub(crate) fn expire_routes(&mut self, old: &Published, new: &Published) {
+        if routes::may_differ(old, new) {
+            self.caches.routes.get_mut().clear();
+            self.caches.sessions.expire_routes();
+        }
+    }
+
     /// There is a newer metadata image.
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
-        self.caches.routes.get_mut().clear();
-        self.caches.sessions.expire_routes();
         if let Some(view) = cx.view {
             self.requests.server_mut().set_authorizer(&view.authorizer);
             self.requests.server_mut().set_brokers(&view.image);

@@ -1,4 +1,4 @@
-//! Caches the owners of the partitions that requests name, until the next metadata image.
+//! Caches the owners of the partitions that requests name, until a topic or the placement changes.
 
 use std::sync::Arc;
 
@@ -6,7 +6,14 @@ use base::{Map, PartitionIndex, ShardId, TopicId};
 use broker_replicas::context::Context;
 use broker_replicas::topics::is_internal;
 use protocol::ErrorCode;
-use shard_messages::PartitionKey;
+use shard_messages::{PartitionKey, Published};
+
+/// Whether a partition may have another route in the new view. Most views differ only by the no-op
+/// record that the controller appends twice a second.
+pub(super) fn may_differ(old: &Published, new: &Published) -> bool {
+    !new.image.topics().changes_since(old.image.topics()).is_empty()
+        || !new.placement.topics_changed_since(&old.placement).is_empty()
+}
 
 /// Only topics and partitions of the metadata get an entry, so requests cannot grow it further.
 #[derive(Debug, Default)]
@@ -79,5 +86,37 @@ impl Routes {
         owners.resize(owners.len().max(index + 1), None);
         owners[index] = Some(owner);
         Ok((key, owner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_replicas::fixture::{Fixture, TOPIC, key};
+    use shard_messages::ShardMove;
+
+    use super::*;
+
+    fn move_partition(fixture: &mut Fixture) {
+        let source = fixture.view.placement.owner(key(0)).unwrap();
+        let change = ShardMove { key: key(0), source, target: ShardId(1 - source.0) };
+        fixture.view.placement.move_partition(change);
+    }
+
+    #[test]
+    fn routes_expire_only_with_a_topic_or_the_placement() {
+        let changes: [(fn(&mut Fixture), _); 5] = [
+            (|it| it.replay(protocol::NoOpRecord::default()), false),
+            (|it| it.register_broker(2), false),
+            (|it| it.set_replicas(key(0), &[2]), true),
+            (|it| it.delete_topic(TOPIC), true),
+            (move_partition, true),
+        ];
+        for (row, (change, expires)) in changes.into_iter().enumerate() {
+            let mut fixture = Fixture::new("");
+            fixture.create_topic("t", TOPIC, &[1]);
+            let old = fixture.view.clone();
+            change(&mut fixture);
+            assert_eq!(may_differ(&old, &fixture.view), expires, "row {row}");
+        }
     }
 }

@@ -16,6 +16,9 @@ impl Router {
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, old_view: Option<&Published>) {
         let old = old_view.map(|it| &*it.image);
         let view = cx.view.expect("an image was just published");
+        if let Some(old_view) = old_view {
+            self.handlers.expire_routes(old_view, view);
+        }
         self.background.wake();
         self.repairs.succession.on_metadata(cx.now.mono);
         self.coordinators.guard_expiry(view.expiry);

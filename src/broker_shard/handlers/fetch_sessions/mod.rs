@@ -271,7 +271,7 @@ impl Sessions {
         true
     }
 
-    /// There is a newer metadata image.
+    /// A topic or the placement has changed.
     pub(crate) fn expire_routes(&mut self) {
         self.sessions.values_mut().for_each(|cached| cached.session.expire_routes());
         self.implicit.expire_routes();
