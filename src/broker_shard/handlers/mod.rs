@@ -178,6 +178,10 @@ impl Handlers {
         self.requests.server_mut().dismiss_clients(cx.now.mono, cx.effects);
     }
 
+    pub(crate) fn end_long_polls(&mut self, cx: &Context<'_>) {
+        self.requests.end_long_polls(cx.now.mono);
+    }
+
     pub(crate) fn dismiss_waiting(
         &mut self,
         cx: &mut Context<'_>,

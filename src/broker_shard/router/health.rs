@@ -22,6 +22,8 @@ pub(crate) struct Checks {
     /// The bytes received and sent since the last one.
     pub(crate) traffic_bytes: u64,
     observer: Observer,
+    /// When all clients were last disconnected.
+    dismissed_at: Option<Instant>,
     /// How many of them have seen each demotion.
     demoted: SortedMap<NodeId, u8>,
     /// The brokers that are being retested, and since when each has owed a response.
@@ -94,7 +96,12 @@ impl Router {
         health.keep_medians();
         cx.reply(by, Reply::Health(health));
         self.abandon_demoted(cx);
+        if self.checks.dismissed_at.is_some_and(|at| now.since(at) < PEER_TIMEOUT) {
+            // The next disconnect would precede the response to a long poll.
+            self.handlers.end_long_polls(cx);
+        }
         if check.disconnects_clients {
+            self.checks.dismissed_at = Some(now);
             self.handlers.dismiss_clients(cx);
         } else if check.has_blocked_shard {
             self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, |api| !api.is_forwarded());

@@ -1,6 +1,6 @@
 //! A demoted broker sends its clients away (decision 0088). Node 0 is the sick one.
 
-use base::{Duration, NodeId};
+use base::{Duration, NodeId, Offset};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::fetch_response::PartitionData;
@@ -9,9 +9,10 @@ use protocol::{
     AddPartitionsToTxnRequest, EndTxnRequest, ErrorCode, FetchRequest, InitProducerIdRequest,
     OffsetCommitRequest, Request,
 };
+use records::{BatchBuilder, Compression, NewRecord};
 use sim::fault::Fault;
 use sim::node::{FIRST_DIRECTORY, NodeSpec, PORT, RealNode};
-use sim::scripted::{Cluster, Entity, Record, batches};
+use sim::scripted::{Cluster, Entity, Record, batches, produce_request};
 use sim_driver::{Delay, Direction, DirectoryFault, Route};
 
 const RECORD: Record<'_> = ("key", Some(b"value"));
@@ -188,6 +189,76 @@ fn a_deposed_leader_without_metadata_refuses_writes_only_where_it_was_replaced()
         let errors = ["moved", "kept"].map(|topic| write_to_first(&mut it, topic));
         assert_eq!(errors, [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NONE]);
         it.run_ms(700);
+    }
+}
+
+#[test]
+fn a_long_poll_gets_its_records_between_two_disconnects() {
+    let mut it = cluster();
+    it.create_topic("moved", &[0, 1, 2], &[]);
+    it.create_topic("kept", &[0], &[]);
+    it.write("kept", RECORD);
+    hang_syncs(&mut it, "/data/__cluster_metadata-0");
+    it.wait_until("it is deposed", |it| it.leader("moved", 0) != 0);
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "kept".into(), partitions, ..Default::default() }];
+    let request =
+        FetchRequest { topics, min_bytes: 1 << 20, max_wait_ms: 5_000, ..Default::default() };
+    let mut poll = || {
+        let connection = it.connect(0);
+        let pending = it.send(connection, 12, &request);
+        it.receive(pending)
+    };
+    let response = (0..3).find_map(|_| poll()).expect("a poll ends before its connection does");
+    assert_eq!(batches(&response.responses[0].partitions[0]).len(), 1);
+}
+
+/// Pauses node 0, and sends it a write with `acks=1` meanwhile. Returns the result, and how long
+/// after the pause that arrives.
+fn write_during_pause(it: &mut Cluster, pause_ms: u64) -> (ErrorCode, u64) {
+    let (connection, start) = (it.connect(0), it.now());
+    it.run_ms(10);
+    it.runner.inject(Fault::Pause(0, Duration::from_millis(pause_ms))).expect("it pauses");
+    it.run_ms(100);
+    let mut batch = BatchBuilder::new(Offset(0), Compression::None);
+    batch.append(&NewRecord { timestamp: 0, key: None, value: None, headers: &[] });
+    let write = it.send(connection, 12, &produce_request("paused", 1, &batch.build()));
+    let response = it.receive(write).expect("the connection stays open");
+    (response.responses[0].partition_responses[0].error_code, it.ms_since(start) - pause_ms)
+}
+
+#[test]
+fn a_leader_that_was_replaced_during_a_pause_acknowledges_no_queued_write() {
+    for pause_ms in [4_000, 7_000, 12_000] {
+        let it = &mut cluster();
+        it.create_topic("paused", &[0, 1, 2], &[]);
+        it.run_ms(2_000);
+        let (error, _) = write_during_pause(it, pause_ms);
+        assert_ne!(it.leader("paused", 0), 0);
+        assert_eq!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER, "after {pause_ms} ms");
+    }
+}
+
+#[test]
+fn a_leader_that_was_not_replaced_waits_only_briefly_for_its_followers_after_a_pause() {
+    // The pause, whether a follower is cut off, and the wait.
+    let cases = [(5_000, false, 0..200), (5_000, true, 1_000..1_200), (1_000, true, 0..200)];
+    for (pause_ms, is_cut_off, expected_ms) in cases {
+        let it = &mut cluster();
+        it.alter(Entity::AllBrokers, &[("corelane.demotion.mode", "report")]);
+        it.create_topic("paused", &[0, 1, 2], &[]);
+        it.run_ms(2_000);
+        if is_cut_off {
+            let route = Route { client: 1, server: 0, port: PORT, direction: Direction::Requests };
+            it.world().delay_route(route, FAULT_TIME);
+        }
+        let (error, waited_ms) = write_during_pause(it, pause_ms);
+        assert_eq!(error, ErrorCode::NONE);
+        assert!(expected_ms.contains(&waited_ms), "{waited_ms} ms after {pause_ms} ms");
+        let start = it.now();
+        it.run_ms(1_000);
+        assert_eq!(write_to_first(it, "paused"), ErrorCode::NONE);
+        assert!(it.ms_since(start) < 1_100, "later writes do not wait");
     }
 }
 
