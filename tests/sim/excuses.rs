@@ -57,6 +57,8 @@ pub enum Excuse {
     SetAside,
     /// That replica had stopped gracefully, and its high watermark had not reached the batch.
     AboveHighWatermark,
+    /// A follower has copied its leader's gap while the only replica with those batches was down.
+    CopiedGap,
     /// The store loses an object whose copy was never recorded as finished.
     UnfinishedCopy,
     /// The store loses an object whose records are in other objects.

@@ -39,6 +39,8 @@ pub(super) struct Census {
     pub(super) final_high_watermarks: BTreeMap<i32, i64>,
     /// The partitions that the operator has elected uncleanly while that broker was absent.
     pub(super) unclean_elections: Vec<i32>,
+    /// The stale broker, if the victim has lost segments and has stopped waiting for the absent one.
+    pub(super) gap_copier: Option<usize>,
 }
 
 impl Ledger {
@@ -58,21 +60,33 @@ impl Ledger {
         Ok(())
     }
 
-    /// Otherwise the next damage could hit the last copy.
+    /// Checks that a broker holds every batch again. Returns the excuse that it needs, if any.
     pub(super) fn check_repaired(
         &self,
         node: usize,
         copies: &BTreeSet<Stored>,
-    ) -> Result<(), Violation> {
-        let missing = self.acknowledged.iter().find(|batch| !copies.contains(batch));
-        ensure(missing.is_none(), || format!("not repaired: n{node} lacks {missing:?}"))
+        census: &Census,
+    ) -> Result<Option<Excuse>, Violation> {
+        // A replica holds nothing after its first gap.
+        let mut gaps = Vec::from_iter(self.acknowledged.difference(copies));
+        gaps.dedup_by_key(|batch| batch.partition);
+        for batch in &gaps {
+            let was_unreachable = census.holders(batch) == census.absent.as_slice();
+            ensure(was_unreachable && census.gap_copier == Some(node), || {
+                format!("not repaired: n{node} lacks {batch:?}")
+            })?;
+        }
+        Ok((!gaps.is_empty()).then_some(Excuse::CopiedGap))
     }
 }
 
 impl Census {
+    fn holders(&self, batch: &Stored) -> Vec<usize> {
+        BROKERS.into_iter().filter(|node| self.copies[*node].contains(batch)).collect()
+    }
+
     fn excuse(&self, batch: &Stored, is_set_aside: bool) -> Result<Excuse, Violation> {
-        let holders = BROKERS.into_iter().filter(|node| self.copies[*node].contains(batch));
-        let holders: Vec<usize> = holders.collect();
+        let holders = self.holders(batch);
         let broken = |rule| Violation(format!("{rule}: {batch:?} was intact on nodes {holders:?}"));
         let was_unclean = self.unclean_elections.contains(&batch.partition);
         match holders[..] {

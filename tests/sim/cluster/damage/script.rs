@@ -18,6 +18,7 @@ use crate::cluster::limits::pick;
 use crate::cluster::plan::{Plan, TopicPlan};
 use crate::cluster::requests::{self, CREATE_VERSION};
 use crate::cluster::storage::{UNCLEAN_ELECTION, alter, delete_records, node_id};
+use crate::excuses::Excuse;
 use crate::history::Counts;
 use crate::planted_faults::PlantedFault;
 use crate::violation::{Violation, ensure};
@@ -26,6 +27,8 @@ use crate::violation::{Violation, ensure};
 pub(super) const DEADLINE: Duration = Duration::from_secs(60);
 /// The interval of repeated requests and of checks that read the disks.
 const POLL: Duration = Duration::from_millis(300);
+/// The shortest time for which readers wait at a gap while a replica is down.
+const GAP_WAIT: Duration = Duration::from_secs(7);
 const UNCLEAN_ENABLE: &str = "unclean.leader.election.enable";
 
 pub(super) struct Script<'a> {
@@ -46,6 +49,10 @@ impl Script<'_> {
             let Scenario { is_synced, is_nearly_full, .. } = self.scenario;
             let scene = format!("synced: {is_synced}, nearly full: {is_nearly_full}, {incident:?}");
             self.run_incident(incident).map_err(|it| Violation(format!("{it}; {scene}")))?;
+            // The rules of the next incident assume three complete replicas.
+            if self.run.workload.ledger().excuses.counts().uses(Excuse::CopiedGap) > 0 {
+                break;
+            }
         }
         self.run.stop_nodes(self.plan)?;
         let ledger = self.run.workload.ledger();
@@ -101,6 +108,7 @@ impl Script<'_> {
             self.shrink_disk(incident.victim)?;
         }
         let mut census = self.strike(incident, copy)?;
+        let struck_at = self.run.now();
         let mut interruption = incident.interruption;
         self.restart(incident.absent, interruption.take_if(|it| Some(it.node) != incident.absent))?;
         if let Some(absent) = incident.absent {
@@ -111,6 +119,10 @@ impl Script<'_> {
             }
             self.note(&format!("n{absent} returns"));
             self.restart(None, interruption)?;
+            if incident.damage == Damage::RemovedSegments && self.run.now() >= struck_at + GAP_WAIT
+            {
+                census.gap_copier = incident.stale.filter(|stale| *stale != absent);
+            }
         }
         if self.scenario.is_nearly_full {
             self.grow_disk(incident.victim)?;
@@ -155,6 +167,7 @@ impl Script<'_> {
                 .map(|node| copies::final_high_watermarks(self.run.env.world.peek_disk(node)))
                 .unwrap_or_default(),
             unclean_elections: Vec::new(),
+            gap_copier: None,
         })
     }
 
@@ -199,7 +212,8 @@ impl Script<'_> {
         while let Err(violation) = BROKERS.into_iter().try_for_each(|node| {
             let (disk, ledger) = (self.run.env.world.peek_disk(node), self.run.workload.ledger());
             let copies = copies::in_logs(disk, ledger.trimmed_to, false);
-            ledger.check_repaired(node, &copies)
+            ledger.excuses.apply(ledger.check_repaired(node, &copies, census)?);
+            Ok::<_, Violation>(())
         }) {
             ensure(self.run.now() < deadline, || violation.0)?;
             self.run.run_for(POLL)?;
