@@ -35,8 +35,8 @@ impl LiftDemotion {
         };
         if is_lifted {
             terminal::note(&format!(
-                "Broker {id} rejoins its ISRs once it has caught up. `cluster elect` then returns \
-                 its leaders."
+                "Broker {id} is not demoted for its present fault. If it has left any ISR, it \
+                 rejoins once it has caught up. `cluster elect` then returns its leaders."
             ));
         } else {
             session.refresh(None)?;
