@@ -1,4 +1,4 @@
-//! The second after a pause, in which a leader may not know yet that it was replaced (decision 0088).
+//! The second after a pause, in which a leader may not know that it was replaced (decision 0088).
 //!
 //! The requests that have queued during the pause arrive before the metadata. A write with `acks=1`
 //! therefore waits until the followers have it, the leadership ends, or that second is over.

@@ -39,7 +39,7 @@ pub(super) struct Census {
     pub(super) final_high_watermarks: BTreeMap<i32, i64>,
     /// The partitions that the operator has elected uncleanly while that broker was absent.
     pub(super) unclean_elections: Vec<i32>,
-    /// The stale broker, if the victim has lost segments and has stopped waiting for the absent one.
+    /// The stale broker, if the victim has lost segments and no longer waits for the absent one.
     pub(super) gap_copier: Option<usize>,
 }
 
