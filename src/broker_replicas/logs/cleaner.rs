@@ -49,6 +49,8 @@ pub(super) struct Cleaner {
     scan: Option<usize>,
     /// The completed compactions by log directory.
     completed: Vec<u64>,
+    /// Whether a log has begun its first compaction since [`Self::take_needs_checkpoint`].
+    needs_checkpoint: bool,
     random: Random,
 }
 
@@ -81,6 +83,7 @@ impl Cleaner {
             backlog: Backlog::default(),
             scan: None,
             completed: vec![0; budgets.disks.len()],
+            needs_checkpoint: false,
             random,
         }
     }
@@ -155,6 +158,10 @@ impl Cleaner {
     #[inline]
     pub(super) fn next_timer(&self) -> Option<Instant> {
         Instant::earliest(self.lanes.each_ref().map(|lane| lane.memory.retry_at()))
+    }
+
+    pub(super) fn take_needs_checkpoint(&mut self) -> bool {
+        std::mem::take(&mut self.needs_checkpoint)
     }
 
     pub(super) fn is_scanning(&self) -> bool {
@@ -262,6 +269,13 @@ impl Cleaner {
         self.leave_lane(token);
         self.lanes[lane].started = Some(token);
         self.backlog.on_started(cx.now.mono, token);
+        if logs[token].first_dirty_offset().is_none() {
+            // The round leaves gaps even if it never finishes. Once the topic is no longer
+            // compacted, only this entry of the checkpoint distinguishes them from damage.
+            let start = logs[token].local_log_start_offset();
+            logs[token].set_first_dirty_offset(Some(start));
+            self.needs_checkpoint = true;
+        }
         logs.run(cx, token, |log, now, effects, events| {
             let (up_to, high_watermark) = (log.last_stable_offset(), log.high_watermark());
             log.clean(now, up_to, high_watermark, limits, effects, events);

@@ -74,8 +74,8 @@ pub enum ReplicaEvent {
     Offline(PartitionKey, u16),
     /// The controller must assign the replica to this log directory.
     AssignDirectory(PartitionKey, u16),
-    /// A future replica has replaced a log. Checkpoints are due.
-    Moved,
+    /// A future replica has replaced a log, or a log's first compaction has begun.
+    CheckpointDue,
     /// Truncations wait for checkpoints. `ReplicaManager::on_checkpointed` must follow.
     CheckpointNeeded,
     /// A log was compacted. Checkpoints are due soon.
@@ -558,6 +558,9 @@ impl LogManager {
             self.cleaner.cancel_scan();
         }
         self.cleaner.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
+        if self.cleaner.take_needs_checkpoint() {
+            self.events.push(ReplicaEvent::CheckpointDue);
+        }
         self.retention.advance(cx, &mut self.logs);
         self.checkpoints.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
         self.logs.on_time(cx, |token| self.updates.push_back((token, LogUpdate::OpenDelayed)));
@@ -735,7 +738,7 @@ impl LogManager {
             MoveEvent::Assign(directory) => {
                 self.events.push(ReplicaEvent::AssignDirectory(self.logs[token].key(), directory));
             }
-            MoveEvent::Promoted => self.events.push(ReplicaEvent::Moved),
+            MoveEvent::Promoted => self.events.push(ReplicaEvent::CheckpointDue),
             MoveEvent::Finished if self.closing.contains(&token) => self.close(cx, token),
             MoveEvent::Finished => {}
             MoveEvent::Closed => self.on_closed(token),

@@ -41,7 +41,7 @@ impl Router {
                 ReplicaEvent::AssignDirectory(key, directory) => {
                     self.assignments.assign(cx, key, directory)
                 }
-                ReplicaEvent::Moved => self.request_checkpoint(cx),
+                ReplicaEvent::CheckpointDue => self.request_checkpoint(cx),
                 ReplicaEvent::CheckpointNeeded if self.lifecycle.is_active() => {
                     self.report_positions(cx, ReplyReceiver::TruncationCheckpoint.id(0), false);
                 }

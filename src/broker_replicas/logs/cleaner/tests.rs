@@ -54,6 +54,8 @@ fn a_large_log_waits_for_the_nodes_buffer_and_returns_its_part() {
     cx.now.mono = cleaner.next_timer().unwrap();
     cleaner.advance(cx, logs, |_| false);
     assert!(logs[token].is_cleaning() && cleaner.next_timer().is_none());
+    assert_eq!(logs[token].first_dirty_offset(), Some(base::Offset(0)), "it explains the gaps");
+    assert_eq!([(); 2].map(|()| cleaner.take_needs_checkpoint()), [true, false]);
     assert_eq!(memory.available(), 0);
     logs[token].fail();
     assert_eq!(memory.used(), others.amount());
