@@ -95,12 +95,14 @@ fn time_followers(
         }
         let Some(state) = image.partition(key.topic, key.partition) else { continue };
         // A replica that only a demotion keeps out of the ISR is timed to see whether it has
-        // recovered. Any other may be catching up, throttled or in a full directory.
+        // recovered. Any other may be catching up, throttled or in a full directory. So may one
+        // that is behind and acknowledges nothing.
         let is_timed = || match position {
             Position::InSync => true,
             Position::CaughtUp => image.replica_demotion(node, state).is_some(),
             Position::Behind => {
-                image.demotion(node).is_some()
+                !it.is_pending
+                    && image.demotion(node).is_some()
                     && cx.view.is_some_and(|it| it.displaced.contains(&(key, node)))
             }
         };
