@@ -270,6 +270,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.links.by_node.insert(node, link);
     }
 
+    /// The quality of a node's link.
+    pub fn link(&self, node: NodeId) -> Link {
+        self.network.links.by_node.get(&node).copied().unwrap_or_default()
+    }
+
     /// A firewall drops all packets of the connections to one port.
     pub fn block_port(&mut self, node: NodeId, port: u16, duration: Duration) {
         self.note(format_args!("port {port} of n{node} is blocked for {duration:?}"), &[]);

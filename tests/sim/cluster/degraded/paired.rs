@@ -40,6 +40,8 @@ pub(super) struct Observation {
     is_writable: bool,
     /// Whether a fault is a good reason to make stops wait.
     is_replication_impaired: bool,
+    /// Whether the throttle keeps a replica out of sync after the faults.
+    is_held_back: bool,
     /// The brokers that may stop.
     may_stop: Vec<usize>,
     /// The brokers for which every response had an obstacle.
@@ -83,7 +85,10 @@ pub(super) fn run(
         run_to(watch, at)?;
     }
     end_troubles(watch, schedule)?;
-    observations.push(observe(watch)?);
+    let (observation, image) = (observe(watch)?, watch.run.env.image());
+    let is_behind = written(watch, &image).any(|it| it.isr.len() < it.replicas.len());
+    observations
+        .push(Observation { is_held_back: schedule.is_throttled && is_behind, ..observation });
     if schedule.is_throttled {
         set_throttle(watch, "1000000000")?;
     }
@@ -120,7 +125,8 @@ fn harm(acting: &Observation, reporting: &Observation) -> Option<String> {
         return Some("leaves a partition unwritable".to_owned());
     }
     let blocked = acting.must_not_stop.iter().find(|it| reporting.may_stop.contains(it));
-    let node = blocked.filter(|_| !acting.is_replication_impaired)?;
+    // Which replicas a throttle holds back depends on the writes that succeeded during the faults.
+    let node = blocked.filter(|_| !acting.is_replication_impaired && !reporting.is_held_back)?;
     Some(format!("blocks the safe stop of n{node}"))
 }
 
@@ -245,6 +251,7 @@ fn observe(watch: &mut Watch<'_>) -> Result<Observation, Violation> {
             .collect(),
         is_writable: oldest_write.is_none_or(|(since, _)| now.since(since) < WRITE_WAIT_MAX),
         is_replication_impaired: false,
+        is_held_back: false,
         may_stop: select(|all| all.contains(&StopVerdict::Safe)),
         must_not_stop: select(|all| {
             !all.is_empty() && all.iter().all(|it| *it == StopVerdict::Unsafe)
@@ -313,6 +320,7 @@ mod tests {
         let offline = |index| Observation { offline: vec![index], ..Observation::default() };
         let blocked = Observation { may_stop: vec![], must_not_stop: vec![1], ..fine.clone() };
         let impaired = Observation { is_replication_impaired: true, ..blocked.clone() };
+        let held_back = |it: &Observation| Observation { is_held_back: true, ..it.clone() };
         let unwritable = Observation { is_writable: false, ..fine.clone() };
         for (acting, reporting, expected) in [
             (&fine, &offline(0), None),
@@ -323,6 +331,8 @@ mod tests {
             (&blocked, &blocked, None),
             (&blocked, &unwritable, None),
             (&impaired, &fine, None),
+            (&held_back(&blocked), &fine, Some("blocks the safe stop of n1")),
+            (&blocked, &held_back(&fine), None),
         ] {
             assert_eq!(harm(acting, reporting).as_deref(), expected, "{acting:?} {reporting:?}");
         }

@@ -120,7 +120,7 @@ impl Sickness {
         let delay = Duration::from_millis(500 + watch.rng.below(300));
         let link = match self {
             Self::SlowLink => Link { distance: delay / 2, loss_percent: 0 },
-            Self::LossyLink => Link { distance: Duration::ZERO, loss_percent: 25 },
+            Self::LossyLink => Link { loss_percent: 25, ..watch.world().link(node) },
             _ => return delay_syncs(watch, node, "/", delay),
         };
         watch.world().set_link(node, link);
