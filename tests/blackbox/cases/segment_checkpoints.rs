@@ -37,7 +37,9 @@ fn on_xfs_and_ext4() {
 #[ignore = "on_xfs_and_ext4 runs it"]
 fn a_restart_reads_only_recent_writes() {
     assert!(has_loop_disks());
-    let mut broker = Broker::start(&SETTINGS);
+    // The device also counts the background check of the bytes that recovery has skipped.
+    let slow_check = ("corelane.cold.read.min.rate", "10000");
+    let mut broker = Broker::start(&[SETTINGS[0], SETTINGS[1], slow_check]);
     broker.client().create_topic("t", 1, &[]);
     broker.client().create_topic("synced", 1, &[("flush.messages", "1")]);
     // The second checkpoint shows that the first is durable.
