@@ -363,6 +363,11 @@ impl Log {
         self.needs_space = needs_space;
     }
 
+    /// See [`Log::set_needs_space`].
+    pub fn needs_space(&self) -> bool {
+        self.needs_space
+    }
+
     /// The first readable offset, on this disk or in remote storage.
     pub fn log_start_offset(&self) -> Offset {
         self.segments.log_start_offset()

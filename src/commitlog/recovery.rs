@@ -86,6 +86,8 @@ pub(crate) struct Recovered {
     pub(crate) producers: Producers,
     pub(crate) aborted: Aborted,
     pub(crate) log_start_offset: Offset,
+    /// Whether the log itself has deleted the records between that and its first segment.
+    pub(crate) has_deleted_start: bool,
     pub(crate) end_offset: Offset,
     pub(crate) flushed_end_offset: Offset,
     /// Files that were renamed to `.deleted`, and must be unlinked later.
@@ -149,6 +151,7 @@ pub(crate) struct Recovery {
     orphans: SortedSet<Offset>,
     /// The log start offset, if it stays although its segment may be missing.
     kept_start: Option<Offset>,
+    has_deleted_start: bool,
     /// The damage that this recovery has found, or that an earlier run has recorded.
     findings: SortedSet<Finding>,
     record: DamageRecord,
@@ -329,6 +332,7 @@ impl Recovery {
             leftovers: Vec::new(),
             orphans: SortedSet::new(),
             kept_start: None,
+            has_deleted_start: false,
             findings: SortedSet::new(),
             record: DamageRecord::default(),
             is_sole_replica: false,

@@ -40,7 +40,7 @@ cases! {
     CheckpointMismatch = "checkpoint-mismatch",
     /// After a crash, a segment that may not be durable.
     Unflushed = "unflushed",
-    /// A segment without its `.index`.
+    /// A segment without its `.index` or `.timeindex`.
     IndexMissing = "index-missing",
     /// A `.txnindex` that is not readable.
     AbortedUnreadable = "txnindex-unreadable",

@@ -11,6 +11,7 @@ use protocol::replica_logs::Integrity;
 use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
 
 use super::config::PartitionConfig;
+use super::truncations::Extent;
 
 /// A move that has not asked again within this time has been cancelled.
 const AVOID_JOURNAL_FOR: Duration = Duration::from_secs(1);
@@ -230,17 +231,25 @@ impl ManagedLog {
 
     /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
     /// hold higher ones, and so must be rewritten before the log changes.
-    pub(super) fn start_truncation(&mut self, offset: Offset, loses_records: bool) -> bool {
+    pub(super) fn start_truncation(&mut self, offset: Offset, extent: &Extent) -> bool {
         // Local retention must not pass the offset while the truncation waits.
         self.set_highest_remote_offset(None);
-        let recovery_point = self.recovery_point_after_truncation(offset);
+        // A log that is emptied gets shorter first, which a crash must not make look like a lost
+        // end. A full disk cannot wait for that checkpoint, because the truncation frees its space.
+        let kept_end = match matches!(extent, Extent::Tail) || self.needs_space() {
+            true => offset,
+            false => offset.min(self.local_log_start_offset()),
+        };
+        let recovery_point = self.recovery_point_after_truncation(kept_end);
+        // A restart replaces the records with their copies in remote storage.
+        let loses_records = !matches!(extent, Extent::Restart(_));
         let committed_end = Some(self.high_watermark.min(self.written_end_offset()))
             .filter(|end| loses_records && *end > offset.max(self.local_log_start_offset()));
         self.truncation = Some(CheckpointLimits { recovery_point, others: offset, committed_end });
         let compacted_end = self.first_dirty_offset().unwrap_or_default();
         let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
         let highest = current.into_iter().fold(compacted_end, Offset::max);
-        let must_rewrite = highest.max(self.stale_checkpoint) > offset;
+        let must_rewrite = highest.max(self.stale_checkpoint) > kept_end;
         if must_rewrite {
             self.stale_checkpoint = Offset(0);
         }

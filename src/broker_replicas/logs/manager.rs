@@ -266,9 +266,7 @@ impl LogManager {
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);
         self.logs.set_loading(token, true);
-        // A restart replaces the records with their copies in remote storage.
-        let loses_records = !matches!(truncation.extent, Extent::Restart(_));
-        if !self.logs[token].start_truncation(offset, loses_records) {
+        if !self.logs[token].start_truncation(offset, &truncation.extent) {
             truncation.run(cx, &mut self.logs);
         } else if self.truncations.defer(Deferred::Start(truncation)) {
             self.events.push(ReplicaEvent::CheckpointNeeded);
@@ -872,6 +870,30 @@ mod tests {
         let mut events = test.manager.take_events();
         events.retain(|event| matches!(event, ReplicaEvent::DirectoryFailed(0, _)));
         assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn a_log_is_emptied_after_its_recovery_point_is_lowered_unless_the_disk_is_full() {
+        for is_full in [false, true] {
+            let mut test = TestLogs::new();
+            let token = test.open(0, config(&[]));
+            test.commit(token);
+            test.manager.logs[token].set_needs_space(is_full);
+            test.manager.logs[token].set_high_watermark(Offset(1));
+            test.manager.take_events();
+            let action = OutOfRangeAction::ResetTo(Offset(9));
+            test.manager.truncate(&mut test.shard.cx(), token, action);
+            test.settle();
+            let waits = test.manager.take_events().contains(&ReplicaEvent::CheckpointNeeded);
+            assert_eq!(waits, !is_full);
+            if waits {
+                assert_eq!(test.manager.logs[token].end_offset(), Offset(1));
+                assert!(test.manager.positions().iter().all(|it| it.recovery_point == Offset(0)));
+                test.manager.on_checkpointed(&mut test.shard.cx());
+                test.settle();
+            }
+            assert_eq!(test.manager.logs[token].end_offset(), Offset(9));
+        }
     }
 
     #[test]

@@ -154,7 +154,8 @@ impl Log {
             self.reload_damage();
         } else {
             self.integrity.unchecked_ends = recovered.unchecked_ends;
-            self.integrity.is_start_in_doubt = self.segments.has_remote_part();
+            self.integrity.is_start_in_doubt =
+                self.segments.has_remote_part() && !recovered.has_deleted_start;
             self.damage_record = recovered.record;
             self.damage_record.allow_retry();
         }

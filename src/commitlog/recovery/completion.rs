@@ -178,6 +178,7 @@ impl Recovery {
             producers: std::mem::take(&mut self.rebuild.producers),
             aborted: std::mem::take(&mut self.rebuild.aborted),
             log_start_offset: self.found.log_start_offset,
+            has_deleted_start: self.has_deleted_start,
             end_offset,
             flushed_end_offset,
             deleted_files: std::mem::take(&mut self.deleted_files),

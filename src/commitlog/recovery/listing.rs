@@ -19,7 +19,7 @@ impl Recovery {
     /// Finds the segments and leftovers. Returns an error message if the log cannot be opened.
     pub(super) fn classify_files(&mut self, entries: &[DirectoryEntry]) -> Option<String> {
         let mut segments = BTreeMap::new();
-        let (mut leftovers, mut orphans) = (Vec::new(), Vec::new());
+        let (mut leftovers, mut orphans, mut timed) = (Vec::new(), Vec::new(), BTreeSet::new());
         for entry in entries.iter().filter(|entry| !entry.is_directory) {
             self.has_epochs |= entry.name == names::LEADER_EPOCH_CHECKPOINT;
             self.has_metadata |= entry.name == names::PARTITION_METADATA;
@@ -47,7 +47,10 @@ impl Recovery {
             let segment = segments.get_mut(&base);
             match (extension, segment) {
                 (names::INDEX, Some(segment)) => segment.index_bytes = Some(entry.length),
-                (names::TIME_INDEX, Some(segment)) => segment.time_index_bytes = entry.length,
+                (names::TIME_INDEX, Some(segment)) => {
+                    segment.time_index_bytes = entry.length;
+                    timed.insert(base);
+                }
                 (names::TRANSACTION_INDEX, Some(segment)) => {
                     segment.has_aborted = true;
                     segment.aborted_bytes = Some(entry.length).filter(|length| *length > 0);
@@ -58,6 +61,10 @@ impl Recovery {
                 }
                 _ => {}
             }
+        }
+        // A lookup would skip a segment without its `.timeindex`, so both indexes are rebuilt.
+        for segment in segments.values_mut().filter(|it| !timed.contains(&it.base)) {
+            segment.index_bytes = None;
         }
         if !self.found.clean_shutdown {
             mark_half_deleted_for_recovery(&mut segments, &leftovers);
@@ -157,9 +164,7 @@ fn mark_half_deleted_for_recovery(
     let deleted: BTreeSet<(Offset, &str)> = deleted.collect();
     for (base, files) in segments {
         let is_deleted = |extension| deleted.contains(&(*base, extension));
-        let lacks_index = is_deleted(names::TRANSACTION_INDEX) && !files.has_aborted
-            || is_deleted(names::TIME_INDEX) && files.time_index_bytes == 0;
-        if lacks_index && !is_deleted(names::LOG) {
+        if is_deleted(names::TRANSACTION_INDEX) && !files.has_aborted && !is_deleted(names::LOG) {
             files.index_bytes = None;
         }
     }

@@ -1,5 +1,7 @@
 //! Finds the evidence of segment files that the log has not deleted itself (decision 0083).
 
+use std::ops::Range;
+
 use base::{LeaderEpoch, Offset, SortedSet};
 
 use super::{Mode, Out, Recovery, STEP, Stage};
@@ -34,7 +36,7 @@ impl Recovery {
     }
 
     /// A replicated log records its start in its leader epochs before it deletes a segment, as
-    /// Kafka does. Earlier releases leave `.deleted` files until about the next checkpoint.
+    /// Kafka does.
     fn inferred_start(&self, first: Offset) -> Option<Offset> {
         let found = &self.found;
         let start = match self.epochs.start() {
@@ -43,13 +45,19 @@ impl Recovery {
             None if !self.has_epochs && found.recovery_point >= first => found.log_start_offset,
             None => return None,
         };
+        (self.params.config.is_replicated && start < first && !self.was_deleting(start..first))
+            .then_some(start)
+    }
+
+    /// Whether a crash has interrupted the deletion of these offsets. A full disk and earlier
+    /// releases do not record it, but `.deleted` files stay until about the next checkpoint.
+    pub(super) fn was_deleting(&self, offsets: Range<Offset>) -> bool {
         let mut leftovers = self.leftovers.iter().filter_map(|it| names::parse_segment_file(it));
-        let was_deleting = !found.clean_shutdown
+        !self.found.clean_shutdown
             && leftovers.any(|(base, extension)| {
-                (start..first).contains(&base)
+                offsets.contains(&base)
                     && extension.strip_suffix(names::DELETED) == Some(names::LOG)
-            });
-        (self.params.config.is_replicated && start < first && !was_deleting).then_some(start)
+            })
     }
 
     /// Adds the evidence that this recovery will destroy to the findings: it rewrites the leader

@@ -77,6 +77,8 @@ impl Recovery {
             return Ok(Progress::Unreadable(message));
         }
         self.kept_start = self.start_of_missing(first);
+        self.has_deleted_start =
+            self.kept_start.is_none() && self.was_deleting(self.found.log_start_offset..first);
         let is_clean = self.found.clean_shutdown;
         let skips = is_clean && !self.is_reload() && self.rebuild.found.is_empty();
         if skips && !self.waiting.is_empty() {
@@ -104,7 +106,7 @@ impl Recovery {
     /// Runs after the last segment, and replays the batches that the state still lacks.
     pub(super) fn end_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
         let (start, end) = (self.found.log_start_offset, self.last.end);
-        if self.segments.is_empty() && self.restart.is_some() {
+        if self.segments.is_empty() && (self.restart.is_some() || self.has_stale_epochs()) {
             return Ok(self.begin_restart(out));
         }
         if self.segments.is_empty() || end < start {

@@ -1,7 +1,8 @@
 //! Opens a log that starts below its first segment, and installs a [`RestartPoint`].
 //!
 //! The point's epochs and snapshot are durable before its segment is created. A crash before that
-//! leaves a log without segments, which opens empty at its start offset and discards both.
+//! leaves a log without segments, which opens empty at its start offset and discards both. Any
+//! other log that is emptied first removes its old epochs in the same way.
 
 use base::{Now, Offset};
 use bytes::Bytes;
@@ -63,8 +64,14 @@ impl Recovery {
         None
     }
 
+    /// Whether a truncation has left epochs below the new start in their file. Beside a new
+    /// segment, they would make the deleted records pass for remote or missing ones.
+    pub(super) fn has_stale_epochs(&self) -> bool {
+        self.is_reload() && self.epochs.start().is_some_and(|it| it < self.found.log_start_offset)
+    }
+
     pub(super) fn begin_restart(&mut self, out: &mut Out) -> Progress {
-        self.epochs = self.restart_point().epochs.clone();
+        self.epochs = self.restart.as_ref().map(|point| point.epochs.clone()).unwrap_or_default();
         let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
         let content = checkpoint_format::format_epochs(self.epochs.entries());
         self.restart_in(RestartStage::WritingEpochs(AtomicFile::replace(path, content, STEP, out)))
@@ -88,7 +95,8 @@ impl Recovery {
         if !file.on_done(outcome.done(), STEP, out)? {
             return Ok(self.restart_in(stage));
         }
-        match (stage, self.restart_point().snapshot.clone()) {
+        let Some(point) = &self.restart else { return self.end_producers(now, out) };
+        match (stage, point.snapshot.clone()) {
             (RestartStage::WritingSnapshot(_), _) => self.end(now, out),
             (_, SnapshotSource::Content(content)) => self.install_snapshot(now, content, out),
             (_, SnapshotSource::File(file)) => {

@@ -138,6 +138,7 @@ fn rows_of_segments() -> Vec<Row> {
     vec![
         row(killed(), |_| {}, &[Unflushed, EndUnflushed]),
         row(clean(), |disk| remove(disk, "042.index"), &[IndexMissing, SnapshotMissing]),
+        row(clean(), |disk| remove(disk, "042.timeindex"), &[IndexMissing, SnapshotMissing]),
         row(
             clean(),
             |disk| file(disk, "00000000000000000105.txnindex").truncate(33),

@@ -230,10 +230,15 @@ fn a_deletion_without_a_checkpoint_is_no_damage() {
         bench.at_every_step(|_, disk| disks.push(disk));
         bench.run_timer();
         disks.extend(is_replicated.then_some(bench.disk));
-        for disk in disks {
-            let mut bench = Bench::open(disk, config(), Checkpoints::default());
-            check(&mut bench);
-            assert!(!bench.log.has_damaged_segments(), "{:?}", bench.disk.files.keys());
+        // A node can open its logs before it knows whether their topics are tiered.
+        for tiering in [crate::Tiering::Off, crate::Tiering::Unknown] {
+            for disk in disks.iter().cloned() {
+                let unsettled = LogConfig { tiering, ..config() };
+                let mut bench = Bench::open(disk, unsettled, Checkpoints::default());
+                bench.log.set_config(config());
+                check(&mut bench);
+                assert!(!bench.log.has_damaged_segments(), "{:?}", bench.disk.files.keys());
+            }
         }
     }
 }

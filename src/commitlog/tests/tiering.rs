@@ -489,6 +489,18 @@ fn a_restart_is_complete_or_absent_after_a_crash() {
 }
 
 #[test]
+fn a_crash_in_a_full_truncation_makes_no_deleted_record_remote() {
+    let mut bench = Bench::open(filled(COPYING, 6).close(), config(COPYING), clean());
+    bench.log.truncate_fully_and_start_at(bench.now, Offset(12), &mut bench.out, &mut bench.events);
+    let mut states = Vec::new();
+    bench.at_every_step(|_, disk| {
+        states.push(offsets(&Bench::open(disk, config(COPYING), Checkpoints::default())));
+    });
+    states.dedup();
+    assert_eq!(states, [[0, 0, 6], [0, 0, 4], [0, 0, 0], [12, 12, 12]]);
+}
+
+#[test]
 fn a_restart_waits_for_space_and_needs_no_checkpoint() {
     for failing in ["write", "truncate"] {
         let mut bench = filled(COPYING, 2);
