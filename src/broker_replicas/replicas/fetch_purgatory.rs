@@ -2,7 +2,9 @@
 
 use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use io_api::SocketId;
-use shard_messages::{FetchDelay, FetchParams, PartitionUpdate, ReadCause, Readiness, Request};
+use shard_messages::{
+    FetchDelay, FetchParams, FetchPartition, PartitionUpdate, ReadCause, Readiness, Request,
+};
 
 use super::lookups::Lookups;
 use super::read::FetchData;
@@ -99,6 +101,18 @@ impl FetchPurgatory {
     fn wake_watchers(&mut self, log: Token) {
         let Some(tokens) = self.by_log.get(log) else { return };
         self.woken.extend(tokens.iter().filter(|token| mark_woken(&mut self.fetches, **token)));
+    }
+
+    /// Wakes the fetches of this log that have a partition which `waits`.
+    pub(super) fn wake_if(&mut self, log: Token, waits: impl Fn(&FetchPartition) -> bool) {
+        for &token in self.by_log.get(log).into_iter().flatten() {
+            let has_waited = |it: &DelayedFetch| it.params.partitions.iter().any(&waits);
+            if self.fetches.get(token).is_some_and(has_waited)
+                && mark_woken(&mut self.fetches, token)
+            {
+                self.woken.push(token);
+            }
+        }
     }
 
     pub(super) fn wake(&mut self, fetch: Token) {

@@ -1,6 +1,6 @@
 //! Reads and searches below the local log start offset (KIP-405).
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use base::{Duration, Instant, Map, Offset, Token, TopicId, Uuid};
 use commitlog::{FoundTimestamp, ReadRequest, Ticket};
@@ -29,12 +29,35 @@ pub(super) type SearchResult = Result<Option<FoundTimestamp>, ErrorCode>;
 
 #[derive(Debug)]
 pub(super) enum RemoteUpdate {
-    /// Reads of this log may now have another result.
-    Changed(Token),
+    /// Reads of this log at these offsets may now have another result.
+    Changed(Token, OffsetRanges),
     /// The store lacks an object of this partition.
     Missing(PartitionKey),
     /// The result of a search in both tiers.
     Searched((Token, Ticket), SearchResult),
+}
+
+/// Disjoint ranges, in ascending order.
+#[derive(Debug)]
+pub(super) struct OffsetRanges(Vec<RangeInclusive<Offset>>);
+
+impl OffsetRanges {
+    fn new(mut ranges: Vec<RangeInclusive<Offset>>) -> Self {
+        ranges.sort_unstable_by_key(|it| *it.start());
+        ranges.dedup_by(|next, kept| {
+            let overlaps = next.start() <= kept.end();
+            if overlaps {
+                *kept = *kept.start()..=*kept.end().max(next.end());
+            }
+            overlaps
+        });
+        Self(ranges)
+    }
+
+    pub(super) fn contains(&self, offset: Offset) -> bool {
+        let index = self.0.partition_point(|it| *it.end() < offset);
+        self.0.get(index).is_some_and(|it| it.contains(&offset))
+    }
 }
 
 /// Connects the shard's [`RemoteReader`] to its logs.
@@ -172,9 +195,10 @@ impl RemoteReads {
         let events = self.reader.advance(now, &Tiers { logs, indexes }, &mut |it| {
             cx.effects.remote(it.token, it.segment, it.operation);
         });
+        let mut changed: Map<Token, Vec<_>> = Map::default();
         for event in events {
             match event {
-                ReadEvent::Changed(log) => updates.push(RemoteUpdate::Changed(log)),
+                ReadEvent::Changed(log, offsets) => changed.entry(log).or_default().push(offsets),
                 ReadEvent::Failed(log, failure) => self.on_failed(now, (log, &logs[log]), failure),
                 ReadEvent::Missing(log) => updates.push(RemoteUpdate::Missing(logs[log].key())),
                 ReadEvent::Searched(id, result) => {
@@ -183,6 +207,9 @@ impl RemoteReads {
                     updates.push(RemoteUpdate::Searched(search, result.map_err(error_code)));
                 }
             }
+        }
+        for (log, ranges) in changed {
+            updates.push(RemoteUpdate::Changed(log, OffsetRanges::new(ranges)));
         }
         updates
     }
@@ -254,5 +281,18 @@ impl Catalog for Tiers<'_, '_> {
     fn confirms(&self, log: Token, segment: Uuid, since: Instant) -> bool {
         let index = (self.indexes)(self.logs[log].key()).filter(|(_, at)| *at >= since);
         index.and_then(|(index, _)| index.get(segment)).is_some_and(Segment::is_finished)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_in_any_order_contain_exactly_their_offsets() {
+        let ranges = [(7, 7), (1, 5), (2, 3), (9, 10), (10, 11)];
+        let ranges = OffsetRanges::new(ranges.map(|(from, to)| Offset(from)..=Offset(to)).into());
+        let contained = (0..14).filter(|it| ranges.contains(Offset(*it)));
+        assert_eq!(Vec::from_iter(contained), [1, 2, 3, 4, 5, 7, 9, 10, 11]);
     }
 }

@@ -206,14 +206,28 @@ impl Subscriptions {
     #[inline(always)]
     pub(super) fn wake_log(&mut self, partitions: &mut Partitions, log: Token) {
         if self.watchers.get(log).is_some_and(|it| !it.is_empty()) {
-            self.wake(partitions, log, |_| true);
+            self.wake(partitions, log, |_, _| true);
         }
+    }
+
+    /// [`Self::wake_log`] if the change concerns only the positions that `waits` selects.
+    pub(super) fn wake_if(
+        &mut self,
+        partitions: &mut Partitions,
+        log: Token,
+        waits: impl Fn(&FetchPartition) -> bool,
+    ) {
+        self.wake(partitions, log, |it, slot| {
+            it.entries.marked(slot).is_some_and(|entry| waits(&entry.partition.part))
+        });
     }
 
     /// [`Self::wake_log`] if only the high watermark has changed. That completes no replica fetch
     /// unless the follower awaits it, so the partition is read with the follower's next fetch.
     pub(super) fn on_high_watermark(&mut self, partitions: &mut Partitions, log: Token) {
-        self.wake(partitions, log, |mode| mode.follower.is_none_or(|it| it.awaits_high_watermark));
+        self.wake(partitions, log, |it, _| {
+            it.mode.follower.is_none_or(|follower| follower.awaits_high_watermark)
+        });
     }
 
     /// Subscriptions that need no read keep watching the log.
@@ -221,7 +235,7 @@ impl Subscriptions {
         &mut self,
         partitions: &mut Partitions,
         log: Token,
-        needs_read: impl Fn(&FetchMode) -> bool,
+        needs_read: impl Fn(&Subscription, &Slot) -> bool,
     ) {
         let Some(watchers) = self.watchers.get_mut(log) else { return };
         let mut kept = 0;
@@ -231,7 +245,7 @@ impl Subscriptions {
                 Some((found, subscription)) if found == id => subscription,
                 _ => locate(&mut self.all, id).expect("a watcher is subscribed"),
             };
-            let needs_read = needs_read(&subscription.mode);
+            let needs_read = needs_read(subscription, &slot);
             let entry = subscription.activate(partitions, slot).expect("a watcher is subscribed");
             entry.unreported_offsets = None;
             if !needs_read {

@@ -1,6 +1,8 @@
 //! Follows one reader through a log. Readers have no identity: a read continues the cursor that
 //! has reached its offset.
 
+use std::ops::RangeInclusive;
+
 use base::{Duration, Instant, Offset, Token};
 use bytes::Bytes;
 use io_api::Tunable;
@@ -109,6 +111,8 @@ pub(super) struct Cursor {
     payment: Payment,
     /// Whether the latest read has found nothing ready.
     is_awaited: bool,
+    /// The offset of the earliest read that may wait for a report.
+    waiting_from: Option<Offset>,
     /// Whether the cursor has released its blocks until the next read.
     is_dormant: bool,
     /// Whether it has returned records since it last had none.
@@ -170,6 +174,7 @@ impl Cursor {
             aborts_failure: None,
             payment: Payment::Due,
             is_awaited: false,
+            waiting_from: None,
             is_dormant: true,
             has_served: false,
             idle_timeout: FIRST_IDLE_TIMEOUT,
@@ -180,12 +185,28 @@ impl Cursor {
         }
     }
 
+    /// The offsets at which it can serve a read.
+    pub(super) fn reach(&self) -> RangeInclusive<Offset> {
+        self.request.offset..=self.stream.end()
+    }
+
+    /// Notes that the latest read has returned no records.
+    pub(super) fn add_waiting(&mut self) {
+        self.waiting_from.get_or_insert(self.request.offset);
+    }
+
+    /// The offsets of the readers that have to read again after a change.
+    pub(super) fn take_waiting(&mut self) -> RangeInclusive<Offset> {
+        let position = self.request.offset;
+        self.waiting_from.take().unwrap_or(position)..=position
+    }
+
     /// Ranks this cursor for a read, if it can serve that read. Higher is better.
     pub(super) fn rank(&self, offset: Offset, read_committed: bool) -> Option<impl Ord + use<>> {
         let position = self.request.offset;
         let is_own = offset == self.served || offset == position;
-        let can_serve = (position..=self.stream.end()).contains(&offset)
-            && self.request.read_committed == read_committed;
+        let can_serve =
+            self.reach().contains(&offset) && self.request.read_committed == read_committed;
         can_serve.then_some((offset < self.stream.end(), is_own, offset == self.served, position))
     }
 

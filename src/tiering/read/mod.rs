@@ -14,6 +14,7 @@ mod memory;
 mod missing;
 mod prefetch;
 mod quota;
+mod reaches;
 mod reader;
 mod rope;
 mod search;

@@ -1,9 +1,10 @@
 //! Schedules the cursors and searches of a shard.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Map, Slab, SortedSet, Token};
+use base::{Duration, Instant, Offset, Slab, SortedSet, Token};
 use io_api::{RemoteEffect, RemoteEvent, RemoteOutcome, Tunable, Tuning};
 use records::RecordSearch;
 use telemetry::{Latency, RemoteReads};
@@ -15,6 +16,7 @@ use super::cursor::{Cursor, Pressure, Read, ReadRequest};
 use super::memory::{Memory, Turn};
 use super::missing::Missing;
 use super::quota::Quota;
+use super::reaches::Reaches;
 use super::search::{Found, Query, Search};
 use super::window::SearchWindow;
 use crate::store_client::StoreClient;
@@ -46,14 +48,20 @@ const INDEX_BIT: u64 = 1 << 61;
 /// What [`RemoteReader::advance`] reports.
 #[derive(Debug)]
 pub enum ReadEvent {
-    /// The waiting readers of this log should read again.
-    Changed(Token),
+    /// The readers that wait at these offsets of this log should read again.
+    Changed(Token, RangeInclusive<Offset>),
     /// An attempt to read this log has failed.
     Failed(Token, Failure),
     /// The store lacks an object of this log. Its metadata should be read again.
     Missing(Token),
     /// The search with this id has ended.
     Searched(Token, Result<Option<Found>, FailureKind>),
+}
+
+impl ReadEvent {
+    fn changed(cursor: &mut Cursor) -> Self {
+        Self::Changed(cursor.log, cursor.take_waiting())
+    }
 }
 
 /// The remote reads of a shard. Logs are named by the tokens of its [`Catalog`].
@@ -66,7 +74,7 @@ pub struct RemoteReader {
     turn_bytes: usize,
     quota: Quota,
     cursors: Slab<Box<Cursor>>,
-    by_log: Map<Token, Vec<Token>>,
+    reaches: Reaches,
     pub(super) log_cursors_max: usize,
     /// The logs with reads that wait for a cursor. They get none before `admit_at`.
     crowded: SortedSet<Token>,
@@ -100,7 +108,7 @@ impl RemoteReader {
             turn_bytes: TURN_BYTES,
             quota: Quota::new(&budgets.rate),
             cursors: Slab::new(CURSORS_MAX),
-            by_log: Map::default(),
+            reaches: Reaches::default(),
             log_cursors_max: LOG_CURSORS_MAX,
             crowded: SortedSet::default(),
             admit_at: None,
@@ -139,9 +147,13 @@ impl RemoteReader {
         self.active += usize::from(cursor.is_dormant());
         let was_awaited = cursor.is_awaited();
         let read = cursor.read((now, id), request, &mut self.memory, &mut self.quota);
+        self.reaches.set(log, id, cursor.reach());
         if was_awaited && !cursor.is_awaited() {
             // Another reader may wait at the same cursor.
-            self.events.push(ReadEvent::Changed(log));
+            self.events.push(ReadEvent::changed(cursor));
+        }
+        if !matches!(read, Read::Records(_)) {
+            cursor.add_waiting();
         }
         match &read {
             Read::Records(records) if !records.is_reread => self.counters.cache_hits += 1,
@@ -181,12 +193,12 @@ impl RemoteReader {
 
     /// Whether the log was read lately.
     pub fn has_cursors(&self, log: Token) -> bool {
-        self.by_log.contains_key(&log)
+        self.reaches.cursors(log).len() > 0
     }
 
     /// Drops the cursors of a log that is gone, or whose history has changed.
     pub fn forget(&mut self, log: Token) {
-        self.by_log.remove(&log).into_iter().flatten().for_each(|id| self.remove(id));
+        Vec::from_iter(self.reaches.cursors(log)).into_iter().for_each(|id| self.remove(id));
     }
 
     /// Sets the node's fetch quota.
@@ -218,35 +230,30 @@ impl RemoteReader {
 
     fn find(&self, log: Token, request: ReadRequest) -> Option<Token> {
         let rank = |id| self.cursors.get(id)?.rank(request.offset, request.read_committed);
-        let ranked = self.by_log.get(&log)?.iter().filter_map(|id| Some((rank(*id)?, *id)));
-        ranked.max().map(|(_, id)| id)
+        let covering = self.reaches.covering(log, request.offset);
+        covering.filter_map(|id| Some((rank(id)?, id))).max().map(|(_, id)| id)
     }
 
     fn add(&mut self, now: Instant, log: Token, request: ReadRequest) -> Option<Token> {
         if self.crowded.contains(&log) {
             return None;
         }
-        if let Some(ids) = self.by_log.get(&log).filter(|ids| ids.len() >= self.log_cursors_max) {
-            let cursors = ids.iter().filter_map(|id| Some((*id, self.cursors.get(*id)?)));
+        if self.reaches.cursors(log).len() >= self.log_cursors_max {
+            let ids = self.reaches.cursors(log);
+            let cursors = ids.filter_map(|id| Some((id, self.cursors.get(id)?)));
             let unused = cursors.filter(|(_, it)| it.may_be_dropped(now));
             let (oldest, _) = unused.min_by_key(|(_, it)| it.expires_at())?;
             self.remove(oldest);
         }
-        let id = self.cursors.insert(Box::new(Cursor::new(now, log, request))).ok()?;
-        self.by_log.entry(log).or_default().push(id);
-        Some(id)
+        self.cursors.insert(Box::new(Cursor::new(now, log, request))).ok()
     }
 
     fn remove(&mut self, id: Token) {
-        let log = self.cursors.remove(id).expect("the cursor exists").log;
+        let mut cursor = self.cursors.remove(id).expect("the cursor exists");
         if self.quota.cancel(id) {
-            self.events.push(ReadEvent::Changed(log));
+            self.events.push(ReadEvent::changed(&mut cursor));
         }
-        let others = self.by_log.entry(log).or_default();
-        others.retain(|other| *other != id);
-        if others.is_empty() {
-            self.by_log.remove(&log);
-        }
+        self.reaches.remove(cursor.log, id);
     }
 
     fn start_searches(&mut self) {
@@ -299,7 +306,8 @@ impl RemoteReader {
         }
         if self.admit_at.take_if(|at| *at <= now).is_some() {
             let crowded = std::mem::take(&mut self.crowded);
-            self.events.extend(crowded.into_iter().map(ReadEvent::Changed));
+            let wake_all = |log| ReadEvent::Changed(log, Offset(0)..=Offset(i64::MAX));
+            self.events.extend(crowded.into_iter().map(wake_all));
         }
         if self.readers() != self.allowance.readers() {
             self.resize();
@@ -307,7 +315,7 @@ impl RemoteReader {
         while let Some(id) = self.quota.next_paid(now) {
             let cursor = self.cursors.get_mut(id).expect("a removed cursor leaves the queue");
             cursor.on_paid(now);
-            self.events.push(ReadEvent::Changed(cursor.log));
+            self.events.push(ReadEvent::changed(cursor));
         }
         if self.window.retry_at().is_some_and(|at| at <= now)
             && let Some(id) = self.window.holder()
@@ -399,8 +407,9 @@ impl RemoteReader {
                 let Some(cursor) = self.cursors.get_mut(id) else { return };
                 turn.log = cursor.log;
                 if cursor.advance(&mut turn, &mut failures) {
-                    self.events.push(ReadEvent::Changed(turn.log));
+                    self.events.push(ReadEvent::changed(cursor));
                 }
+                self.reaches.set(cursor.log, id, cursor.reach());
             }
             Task::Search(id) => {
                 let Some(search) = self.searches.get_mut(id) else { return };
@@ -459,8 +468,12 @@ impl RemoteReader {
         let mut expired = Vec::new();
         self.active = 0;
         for (id, cursor) in self.cursors.iter_mut() {
+            let reach = cursor.reach();
             if cursor.sweep(now, &mut pressure) {
-                self.events.push(ReadEvent::Changed(cursor.log));
+                self.events.push(ReadEvent::changed(cursor));
+            }
+            if cursor.reach() != reach {
+                self.reaches.set(cursor.log, id, cursor.reach());
             }
             if !cursor.is_dormant() {
                 self.active += 1;

@@ -3,11 +3,13 @@
 use base::Token;
 use commitlog::Ticket;
 use protocol::ErrorCode;
-use shard_messages::PartitionKey;
+use shard_messages::{FetchPartition, PartitionKey};
 
-use super::{LogChange, ReplicaManager};
+use super::ReplicaManager;
 use crate::context::Context;
-use crate::replicas::remote::{RemoteReads, RemoteUpdate, SearchResult, SegmentIndexes};
+use crate::replicas::remote::{
+    OffsetRanges, RemoteReads, RemoteUpdate, SearchResult, SegmentIndexes,
+};
 
 impl ReplicaManager {
     pub fn remote_reads(&self) -> &RemoteReads {
@@ -28,13 +30,22 @@ impl ReplicaManager {
         let mut doubted = Vec::new();
         for update in self.reader.remote.advance(cx, self.storage.logs(), indexes) {
             match update {
-                RemoteUpdate::Changed(log) if self.partitions.get(log).is_none() => {}
-                RemoteUpdate::Changed(log) => self.on_log_changed(log, LogChange::Any),
+                RemoteUpdate::Changed(log, _) if self.partitions.get(log).is_none() => {}
+                RemoteUpdate::Changed(log, offsets) => self.wake_remote_readers(log, &offsets),
                 RemoteUpdate::Searched(search, result) => self.complete_search(cx, search, result),
                 RemoteUpdate::Missing(key) => doubted.push(key),
             }
         }
         doubted
+    }
+
+    /// If every download woke all readers of its log, a crowd would cost its size squared.
+    fn wake_remote_readers(&mut self, log: Token, offsets: &OffsetRanges) {
+        let key = self.logs()[log].key();
+        let waits = |it: &FetchPartition| it.key == key && offsets.contains(it.offset);
+        self.share_feed.wake(log);
+        self.subscriptions.wake_if(&mut self.partitions, log, waits);
+        self.fetches.wake_if(log, waits);
     }
 
     /// A search by timestamp has covered the local segments.

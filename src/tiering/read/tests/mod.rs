@@ -361,6 +361,17 @@ fn readers_beyond_the_limit_on_cursors_wait_and_are_served() {
 }
 
 #[test]
+fn a_download_wakes_only_the_readers_that_wait_for_it() {
+    let mut world = World::new(Store::even(&Log::uniform(400, 1), 2), 16 * MIB);
+    for offset in (0..200).map(|it| 2 * it) {
+        let consumer = world.consume(offset, 1);
+        (consumer.log, consumer.until) = (Token::NONE, Offset(offset + 1));
+    }
+    world.run_until(World::is_finished);
+    assert!(world.reads <= 4 * 200, "{} reads", world.reads);
+}
+
+#[test]
 fn searches_queue_and_can_be_cancelled() {
     let mut world = World::new(Store::even(&Log::uniform(2000, 1), 2000), MIB);
     let ids =

@@ -35,6 +35,7 @@ pub(super) struct World {
     pub(super) latency_ms: Range<u64>,
     pub(super) fault_percent: u64,
     pub(super) turns: usize,
+    pub(super) reads: usize,
     /// The most that downloads took at a time, in flight or referenced by anything.
     pub(super) peak_bytes: usize,
     pub(super) messages: Vec<String>,
@@ -68,6 +69,7 @@ impl World {
             latency_ms: 1..30,
             fault_percent: 0,
             turns: 0,
+            reads: 0,
             peak_bytes: 0,
             messages: Vec::new(),
             results: Vec::new(),
@@ -143,15 +145,18 @@ impl World {
         }
         for it in self.consumers.iter_mut() {
             if it.next_read.take_if(|at| *at <= self.now).is_some() {
+                self.reads += 1;
                 it.read(self.now, &mut self.reader, &self.store);
             }
         }
         let mut effects = Vec::new();
         for event in self.reader.advance(self.now, &self.store, &mut |it| effects.push(it)) {
             match event {
-                ReadEvent::Changed(log) => {
+                ReadEvent::Changed(log, offsets) => {
                     for it in self.consumers.iter_mut().filter(|it| it.log == log) {
-                        it.next_read.get_or_insert(self.now);
+                        if offsets.contains(&it.request.offset) {
+                            it.next_read.get_or_insert(self.now);
+                        }
                     }
                 }
                 ReadEvent::Failed(_, failure) => self.messages.push(failure.message),
