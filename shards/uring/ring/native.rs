@@ -21,6 +21,11 @@ const DROP_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMORY_RETRY: Duration = Duration::from_millis(20);
 const MEMORY_RETRIES_MAX: usize = 50;
 
+/// Since Linux 6.13, an `enter` runs only this many deferred completions.
+const DEFERRED_PER_ENTER: usize = 20;
+/// A burst is collected up to about as many completions as epoll returns at once.
+const BURST_ENTERS_MAX: usize = 48;
+
 /// The `user_data` of a wake-up from another ring. No token has this value.
 const WAKE: u64 = u64::MAX;
 /// The `user_data` of a submission whose completion is ignored.
@@ -112,6 +117,27 @@ impl<U: Copy> Native<U> {
     }
 
     pub(super) fn enter(&mut self, wait: Wait) -> io::Result<()> {
+        self.enter_once(wait)?;
+        if self.uring.completion().len() >= DEFERRED_PER_ENTER {
+            self.collect_burst()?;
+        }
+        Ok(())
+    }
+
+    /// The kernel's queue is in order of arrival, so a small request would wait there for a whole
+    /// burst. Only the machines can let it overtake.
+    #[cold]
+    fn collect_burst(&mut self) -> io::Result<()> {
+        for _ in 0..BURST_ENTERS_MAX {
+            if !self.uring.submission().taskrun() {
+                break;
+            }
+            self.enter_once(Wait::No)?;
+        }
+        Ok(())
+    }
+
+    fn enter_once(&mut self, wait: Wait) -> io::Result<()> {
         if wait == Wait::No {
             let submission = self.uring.submission();
             let idle = submission.is_empty() && !submission.taskrun() && !submission.cq_overflow();
@@ -151,7 +177,7 @@ impl<U: Copy> Native<U> {
 
     pub(super) fn submit(&mut self) -> io::Result<()> {
         let is_empty = self.uring.submission().is_empty();
-        if is_empty { Ok(()) } else { self.enter(Wait::No) }
+        if is_empty { Ok(()) } else { self.enter_once(Wait::No) }
     }
 
     #[inline]

@@ -31,6 +31,18 @@ on_both_backends! {
     dropping_a_ring_releases_its_operations,
     ring_is_woken_by_another_ring_and_by_an_eventfd,
     an_echo_survives_small_windows_short_sends_and_resets,
+    one_enter_collects_a_burst,
+}
+
+fn one_enter_collects_a_burst(backend: Backend) {
+    let (mut ring, mut list) = (Ring::with_backend(backend).expect("a ring"), Vec::new());
+    let sources = Vec::from_iter((0..300).map(|_| Arc::new(EventFd::new().expect("an eventfd"))));
+    sources.iter().for_each(|it| _ = ring.start(Operation::PollEventFd(Arc::clone(it)), ()));
+    ring.enter(Wait::No).expect("enters");
+    sources.iter().for_each(|it| it.notify());
+    ring.enter(Wait::AtMost(TIMEOUT)).expect("enters");
+    ring.take_completions(&mut list, usize::MAX);
+    assert_eq!(list.len(), sources.len());
 }
 
 /// Passes completions to `take` until it returns true.
