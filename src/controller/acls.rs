@@ -186,22 +186,33 @@ pub fn delete_acls(
 ) -> Result<Proposal<DeleteAclsResponse>, ApiError> {
     let filters: Vec<_> = request.filters.iter().map(delete_filter).collect();
     let all: Vec<&Acl> = image.acls().values().map(|acl| &**acl).collect();
-    let by_name =
-        group_by(&all, filters.iter().filter_map(Filter::exact_name), |it| &it.resource_name);
+    let searched = if filters.iter().any(Filter::matches_other_names) { &all[..] } else { &[] };
+    let prefixed = searched.iter().filter(|it| it.pattern_type == code::PREFIXED);
+    let prefix_lengths = SortedSet::from_iter(prefixed.map(|it| it.resource_name.len()));
+    let names = searched.iter().map(|it| &*it.resource_name);
+    let names = names.chain(filters.iter().filter_map(|it| it.name));
+    let by_name = group_by(&all, names, |it| &it.resource_name);
     let by_principal =
         group_by(&all, filters.iter().filter_map(|it| it.principal), |it| &it.principal);
     let by_host = group_by(&all, filters.iter().filter_map(|it| it.host), |it| &it.host);
     let (mut deleted, mut comparisons) = (Vec::new(), 0);
     let mut response = DeleteAclsResponse::default();
     for filter in &filters {
-        let of_name = filter.exact_name().map_or(&all, |name| &by_name[name]);
+        let names = filter.names(&prefix_lengths);
+        comparisons += names.as_ref().map_or(0, SortedSet::len);
+        let of_name = names.map_or_else(
+            || vec![&all],
+            |names| names.into_iter().filter_map(|name| by_name.get(name)).collect(),
+        );
         let of_principal = filter.principal.map_or(&all, |principal| &by_principal[principal]);
         let of_host = filter.host.map_or(&all, |host| &by_host[host]);
-        let fewer = |left, right| std::cmp::min_by_key(left, right, |acls: &&Vec<_>| acls.len());
-        let candidates = fewer(fewer(of_name, of_principal), of_host);
-        let matching: Vec<_> = candidates.iter().filter(|acl| filter.matches(acl)).collect();
+        let count = |groups: &Vec<&Vec<_>>| groups.iter().map(|it| it.len()).sum::<usize>();
+        let fewer = |left, right| std::cmp::min_by_key(left, right, count);
+        let candidates = fewer(fewer(of_name, vec![of_principal]), vec![of_host]);
+        comparisons += count(&candidates);
+        let matching = candidates.into_iter().flatten().filter(|acl| filter.matches(acl));
+        let matching = Vec::from_iter(matching);
         deleted.extend(matching.iter().map(|acl| acl.id));
-        comparisons += candidates.len();
         if deleted.len() > RECORDS_PER_REQUEST_MAX || comparisons > COMPARISONS_MAX {
             let message = "The filters cover too many ACLs; split the request or narrow them.";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));

@@ -11,7 +11,8 @@ use crate::ApiError;
 
 /// The name of the quota, in partitions a second.
 pub(crate) const MUTATION_RATE: &str = "controller_mutation_rate";
-/// Beyond this, the least recently used bucket is evicted, and its client gets a full one.
+/// Beyond this, the least recently used bucket with the least debt is evicted. Its client gets a
+/// full one.
 const BUCKETS_MAX: usize = 1 << 10;
 /// An unused bucket expires after this time, like Kafka's quota sensors.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
@@ -83,7 +84,8 @@ impl MutationQuotas {
     fn bucket_of(&mut self, now: Instant, entity: Entity, rate: f64) -> &mut Bucket {
         let full = Bucket { tokens: RateMeter::new(Burst::Saved(self.window)), taken_at: now };
         if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&entity) {
-            let idlest = self.buckets.iter().min_by_key(|(_, bucket)| bucket.taken_at);
+            let rank = |bucket: &Bucket| (bucket.tokens.delay(now), bucket.taken_at);
+            let idlest = self.buckets.iter().min_by_key(|(_, bucket)| rank(bucket));
             let idlest = idlest.map(|(entity, _)| entity.clone());
             idlest.and_then(|entity| self.buckets.remove(&entity));
         }
@@ -275,16 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_bucket_is_evicted() {
+    fn the_least_recently_used_bucket_without_a_debt_is_evicted() {
         let (image, mut quotas) = (image_with(&[(None, Some("*"), 1.0)]), quotas());
         for index in 0..=BUCKETS_MAX as u64 {
             let frame = frame(&CreateTopicsRequest::default(), &format!("app-{index}"), 7);
             let now = Instant::from_nanos(index);
-            quotas.quota_for(now, &image, "alice", &frame).take(1).expect("a new bucket is full");
+            let partitions = if index == 0 { 1_000 } else { 1 };
+            let mut quota = quotas.quota_for(now, &image, "alice", &frame);
+            quota.take(partitions).expect("a new bucket is full");
         }
         assert_eq!(quotas.buckets.len(), BUCKETS_MAX);
         let entity = |id: &str| Entity { user: None, client_id: Some(id.into()) };
-        assert!(!quotas.buckets.contains_key(&entity("app-0")));
-        assert!(quotas.buckets.contains_key(&entity("app-1")));
+        let is_kept =
+            ["app-0", "app-1", "app-2"].map(|id| quotas.buckets.contains_key(&entity(id)));
+        assert_eq!(is_kept, [true, false, true]);
     }
 }

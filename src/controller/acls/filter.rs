@@ -2,6 +2,7 @@
 
 use acl::WILDCARD;
 use acl::code::{ANY, MATCH, PREFIXED};
+use base::SortedSet;
 use metadata::Acl;
 
 /// The resource type, pattern type, operation and permission type of an ACL or a filter.
@@ -31,9 +32,18 @@ impl Filter<'_> {
             })
     }
 
-    /// The resource name that all matching ACLs have, if there is one.
-    pub(super) fn exact_name(&self) -> Option<&str> {
+    /// Whether it also matches the wildcard, and the prefixes of its name.
+    pub(super) fn matches_other_names(&self) -> bool {
         let [_, pattern_type, ..] = self.codes;
-        self.name.filter(|_| pattern_type != MATCH)
+        pattern_type == MATCH && self.name.is_some()
+    }
+
+    /// The resource names that matching ACLs can have, given the lengths of all prefixes in use.
+    /// `None` stands for any name.
+    pub(super) fn names(&self, prefix_lengths: &SortedSet<usize>) -> Option<SortedSet<&str>> {
+        let name = self.name?;
+        let lengths = prefix_lengths.iter().take_while(|length| **length < name.len());
+        let others = lengths.filter_map(|length| name.get(..*length)).chain([WILDCARD]);
+        Some(others.take_while(|_| self.matches_other_names()).chain([name]).collect())
     }
 }

@@ -115,3 +115,29 @@ fn a_filter_is_compared_only_with_the_acls_of_its_principal_or_host() {
         assert_eq!(delete_acls(&image, &request).unwrap().records.len(), users.len());
     }
 }
+
+#[test]
+fn a_match_filter_is_compared_only_with_its_name_its_prefixes_and_the_wildcard() {
+    let (mut image, topics) = (Image::default(), 0..COMPARISONS_MAX.isqrt() + 1);
+    let name = |number: usize| format!("é{number}.events");
+    let mut acls = Vec::from_iter(topics.clone().map(|it| creation(&name(it), LITERAL)));
+    let others = [("é7.", PREFIXED), ("é8.events", PREFIXED), ("x", PREFIXED), ("é9.", LITERAL)];
+    acls.extend(others.map(|(name, pattern_type)| creation(name, pattern_type)));
+    acls.push(creation("*", LITERAL));
+    create(&mut image, acls).unwrap();
+    let filters = topics.clone().map(|number| DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: Some(name(number).into()),
+        pattern_type_filter: MATCH,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    });
+    let request = DeleteAclsRequest { filters: filters.collect(), ..Default::default() };
+    let proposal = delete_acls(&image, &request).unwrap();
+    assert_eq!(proposal.records.len(), topics.len() + 3);
+    let matches = proposal.response.filter_results[6..10].iter().map(|it| it.matching_acls.len());
+    assert_eq!(Vec::from_iter(matches), [2, 3, 3, 2]);
+}
