@@ -546,6 +546,9 @@ impl Quorum {
 
     /// Publishes the committed image, then sends the responses that waited for it.
     fn complete_committed(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if self.publisher.image().is_none() {
+            self.driver.commit_in_steps(|before, image| self.publisher.replay(before, image));
+        }
         let Some(high_watermark) = self.driver.commit() else { return };
         let is_current = match &self.active {
             Some(active) => active.is_activation_committed(high_watermark),

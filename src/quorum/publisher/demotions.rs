@@ -9,7 +9,7 @@ use shard_messages::PartitionKey;
 
 /// The replicas of this node's partitions that have left the ISR under their broker's demotion, and
 /// have not returned. An image cannot tell them from those that were already behind. A node that
-/// starts later knows of none, and treats them all as Kafka does.
+/// starts later learns of those since its metadata snapshot, and treats the others as Kafka does.
 #[derive(Debug)]
 pub(super) struct Displaced {
     node: NodeId,
@@ -26,6 +26,11 @@ impl Displaced {
 
     pub(super) fn replicas(&self) -> Arc<SortedSet<(PartitionKey, NodeId)>> {
         Arc::clone(&self.replicas)
+    }
+
+    /// Whether [`Self::update`] has anything to do for this image.
+    pub(super) fn follows(&self, image: &Image) -> bool {
+        !self.epochs.is_empty() || image.stored_demotions().next().is_some()
     }
 
     /// `topics` is the difference between the previous image and this one.

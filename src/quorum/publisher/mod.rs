@@ -72,6 +72,13 @@ impl Publisher {
         self.image.as_ref().is_some_and(|published| Arc::ptr_eq(published, image))
     }
 
+    /// Takes one step of the history that precedes the first published image.
+    pub(crate) fn replay(&mut self, before: &Image, image: &Image) {
+        if self.displaced.follows(image) {
+            self.displaced.update(image, &image.topics_changed_since(before));
+        }
+    }
+
     /// Adopts a committed image: logs what changed, and assigns new replicas to shards and to
     /// `directories`.
     pub(crate) fn update(&mut self, now: Instant, image: &Arc<Image>, directories: &[Uuid]) {

@@ -13,11 +13,12 @@ mod voter_changes;
 pub(crate) mod wire;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, Now, Offset, Token};
 use controller::ApiError;
 use io_api::{Effect, Effects, FileOutcome, Tuning};
-use metadata::{Timeline, VersionedRecord};
+use metadata::{Image, Timeline, VersionedRecord};
 use raft::{ElectionWritten, Output, Peer, Raft, Reply, RequestId};
 use shard_messages::Message;
 
@@ -248,6 +249,20 @@ impl RaftDriver {
         let high_watermark = self.high_watermark.filter(|_| self.is_running())?;
         self.timeline.commit(high_watermark);
         Some(high_watermark)
+    }
+
+    /// Commits one batch at a time, and passes the images before and after each to `visit`.
+    pub(crate) fn commit_in_steps(&mut self, mut visit: impl FnMut(&Image, &Image)) {
+        let Some(high_watermark) = self.high_watermark.filter(|_| self.is_running()) else {
+            return;
+        };
+        let mut before = Arc::clone(self.timeline.stable());
+        for offset in before.provenance().last_offset.0 + 1..=high_watermark.0 {
+            if self.timeline.commit(Offset(offset)) {
+                visit(&before, self.timeline.stable());
+                before = Arc::clone(self.timeline.stable());
+            }
+        }
     }
 
     pub(crate) fn on_request(&mut self, now: Now, from: Requester, mut request: RaftRequest) {

@@ -7,7 +7,8 @@ use sim::runner::Options;
 #[test]
 fn acting_does_no_harm_that_reporting_avoids() {
     // Together they have blocked probes, two faults, a full directory, a throttle and a failover.
-    for seed in [0, 1, 2, 9, 12, 16] {
+    // A displaced replica acknowledges nothing in seed 76, and its leader restarts in seed 315.
+    for seed in [0, 1, 2, 9, 12, 16, 76, 315] {
         match run_with(Focus::Paired, Options { seed, ..Options::default() }).outcome {
             Ok(counts) => assert!(counts.acknowledged > 100, "{counts}"),
             Err(it) => panic!("{it}\nreplay it with: cargo xtask sim --paired --seed {seed}"),

@@ -2,6 +2,7 @@
 //! on its verdicts with what they see when it only reports them.
 
 use base::{Duration, Instant, NodeId};
+use metadata::{Image, Remedy};
 use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use protocol::safe_stop::{StopMode, StopRequest, StopResponse, StopVerdict};
 use protocol::{
@@ -38,10 +39,11 @@ pub(super) struct Observation {
     /// The partitions without a leader.
     offline: Vec<usize>,
     is_writable: bool,
-    /// Whether a fault is a good reason to make stops wait.
-    is_replication_impaired: bool,
-    /// Whether the throttle keeps a replica out of sync after the faults.
-    is_held_back: bool,
+    /// The brokers that are demoted, or out of an ISR.
+    absent: Vec<usize>,
+    /// The brokers whose absence is a good reason to make the stops of others wait. During the
+    /// faults, these replicate badly. Afterwards, Kafka's rules throttle them.
+    excused: Vec<usize>,
     /// The brokers that may stop.
     may_stop: Vec<usize>,
     /// The brokers for which every response had an obstacle.
@@ -68,11 +70,11 @@ pub(super) fn run(
     let length = |stage: &Stage| stage.time + OBSERVATION_TIME + OBSERVATION_SLACK;
     let (mut at, mut observations) = (watch.run.now(), Vec::new());
     let end = at + schedule.stages.iter().map(length).sum();
-    let mut is_replication_impaired = false;
+    let (mut impaired, mut fenced, first_image) = (Vec::new(), Vec::new(), watch.run.env.image());
     for stage in &schedule.stages {
         if let Some((trouble, node)) = stage.trouble {
             watch.sick.push(node);
-            is_replication_impaired |= trouble.impairs_replication();
+            impaired.extend(trouble.impairs_replication().then_some(node));
             begin(watch, trouble, node, end)?;
             if is_planted && trouble == Trouble::ProbesBlocked {
                 Sickness::LeadersCutOff.begin(watch, node, end.since(at))?;
@@ -80,15 +82,14 @@ pub(super) fn run(
         }
         disturb(watch, stage)?;
         run_to(watch, at + stage.time)?;
-        observations.push(Observation { is_replication_impaired, ..observe(watch)? });
+        observations.push(Observation { excused: impaired.clone(), ..observe(watch)? });
+        fenced.extend(fenced_since(watch, &first_image));
         at = at + length(stage);
         run_to(watch, at)?;
     }
     end_troubles(watch, schedule)?;
-    let (observation, image) = (observe(watch)?, watch.run.env.image());
-    let is_behind = written(watch, &image).any(|it| it.isr.len() < it.replicas.len());
-    observations
-        .push(Observation { is_held_back: schedule.is_throttled && is_behind, ..observation });
+    let excused = if schedule.is_throttled { fenced } else { Vec::new() };
+    observations.push(Observation { excused, ..observe(watch)? });
     if schedule.is_throttled {
         set_throttle(watch, "1000000000")?;
     }
@@ -124,10 +125,23 @@ fn harm(acting: &Observation, reporting: &Observation) -> Option<String> {
     if !acting.is_writable {
         return Some("leaves a partition unwritable".to_owned());
     }
-    let blocked = acting.must_not_stop.iter().find(|it| reporting.may_stop.contains(it));
-    // Which replicas a throttle holds back depends on the writes that succeeded during the faults.
-    let node = blocked.filter(|_| !acting.is_replication_impaired && !reporting.is_held_back)?;
+    let is_excused =
+        |node: &usize| acting.absent.iter().any(|it| it != node && reporting.excused.contains(it));
+    let mut blocked = acting.must_not_stop.iter().filter(|it| reporting.may_stop.contains(it));
+    let node = blocked.find(|it| !is_excused(it))?;
     Some(format!("blocks the safe stop of n{node}"))
+}
+
+/// The brokers that are fenced, or have registered again.
+fn fenced_since(watch: &Watch<'_>, earlier: &Image) -> Vec<usize> {
+    let image = watch.run.env.image();
+    let state = |image: &Image, node| image.broker(id_of(node)).map(|it| (it.epoch, it.fenced));
+    let brokers = watch.plan.brokers().into_iter();
+    brokers.filter(|node| state(&image, *node) != state(earlier, *node)).collect()
+}
+
+fn id_of(node: usize) -> NodeId {
+    NodeId(node as i32 + 1)
 }
 
 fn begin(
@@ -244,14 +258,18 @@ fn observe(watch: &mut Watch<'_>) -> Result<Observation, Violation> {
         format!("{}:{}", it.leader, Vec::from_iter(it.isr.iter().map(NodeId::to_string)).join("+"))
     });
     let lines = Vec::from_iter(isrs.chain(image.demotions().map(ToString::to_string)));
+    let is_absent = |id: NodeId| {
+        image.demotion(id).is_some_and(|it| it.remedy == Remedy::Demote)
+            || partitions.iter().any(|it| it.replicas.contains(&id) && !it.isr.contains(&id))
+    };
     let oldest_write = watch.run.workload.1.oldest_write();
     Ok(Observation {
         offline: (0..partitions.len())
             .filter(|it| partitions[*it].leader == NodeId::NONE)
             .collect(),
         is_writable: oldest_write.is_none_or(|(since, _)| now.since(since) < WRITE_WAIT_MAX),
-        is_replication_impaired: false,
-        is_held_back: false,
+        absent: brokers.iter().copied().filter(|node| is_absent(id_of(*node))).collect(),
+        excused: Vec::new(),
         may_stop: select(|all| all.contains(&StopVerdict::Safe)),
         must_not_stop: select(|all| {
             !all.is_empty() && all.iter().all(|it| *it == StopVerdict::Unsafe)
@@ -267,7 +285,7 @@ fn ask_to_stop(
     node: usize,
 ) -> Result<Option<StopVerdict>, Violation> {
     let mut request = DescribeQuorumRequest::default();
-    StopRequest { node: node as i32 + 1, mode: StopMode::DryRun, ..StopRequest::default() }
+    StopRequest { node: id_of(node).0, mode: StopMode::DryRun, ..StopRequest::default() }
         .write(&mut request.unknown_tags);
     let response = call(watch.run, via, 2, &request)?;
     Ok(response.and_then(|it| StopResponse::read(&it.unknown_tags)).map(|it| it.verdict))
@@ -319,8 +337,8 @@ mod tests {
         let fine = Observation { is_writable: true, may_stop: vec![1], ..Observation::default() };
         let offline = |index| Observation { offline: vec![index], ..Observation::default() };
         let blocked = Observation { may_stop: vec![], must_not_stop: vec![1], ..fine.clone() };
-        let impaired = Observation { is_replication_impaired: true, ..blocked.clone() };
-        let held_back = |it: &Observation| Observation { is_held_back: true, ..it.clone() };
+        let without = |node| Observation { absent: vec![node], ..blocked.clone() };
+        let excusing = |node| Observation { excused: vec![node], ..fine.clone() };
         let unwritable = Observation { is_writable: false, ..fine.clone() };
         for (acting, reporting, expected) in [
             (&fine, &offline(0), None),
@@ -330,9 +348,9 @@ mod tests {
             (&blocked, &fine, Some("blocks the safe stop of n1")),
             (&blocked, &blocked, None),
             (&blocked, &unwritable, None),
-            (&impaired, &fine, None),
-            (&held_back(&blocked), &fine, Some("blocks the safe stop of n1")),
-            (&blocked, &held_back(&fine), None),
+            (&without(0), &excusing(0), None),
+            (&without(2), &excusing(0), Some("blocks the safe stop of n1")),
+            (&without(1), &excusing(1), Some("blocks the safe stop of n1")),
         ] {
             assert_eq!(harm(acting, reporting).as_deref(), expected, "{acting:?} {reporting:?}");
         }
