@@ -37,6 +37,12 @@ impl Postponed {
         now: Instant,
         is_drained: impl Fn(&PlannedChange) -> bool,
     ) -> impl Iterator<Item = ReplicaChange> {
+        let expired = self.changes.iter().take_while(|(deadline, _)| *deadline <= now);
+        let partitions =
+            expired.filter(|(_, it)| it.role == DrainRole::Leader && !is_drained(it)).count();
+        if partitions > 0 {
+            tracing::info!(partitions, "a drain timed out before the followers had caught up");
+        }
         let is_due = move |(deadline, planned): &mut (Instant, PlannedChange)| {
             *deadline <= now || is_drained(planned)
         };
