@@ -186,12 +186,14 @@ pub fn delete_acls(
 ) -> Result<Proposal<DeleteAclsResponse>, ApiError> {
     let filters: Vec<_> = request.filters.iter().map(delete_filter).collect();
     let all: Vec<&Acl> = image.acls().values().map(|acl| &**acl).collect();
-    let searched = if filters.iter().any(Filter::matches_other_names) { &all[..] } else { &[] };
-    let prefixed = searched.iter().filter(|it| it.pattern_type == code::PREFIXED);
+    let prefixed = all.iter().filter(|it| it.pattern_type == code::PREFIXED);
     let prefix_lengths = SortedSet::from_iter(prefixed.map(|it| it.resource_name.len()));
-    let names = searched.iter().map(|it| &*it.resource_name);
-    let names = names.chain(filters.iter().filter_map(|it| it.name));
-    let by_name = group_by(&all, names, |it| &it.resource_name);
+    let sought = || filters.iter().filter_map(|it| it.names(&prefix_lengths)).flatten();
+    // The index gets whichever names are fewer.
+    let by_name = match sought().nth(all.len()) {
+        None => group_by(&all, sought(), |it| &it.resource_name),
+        Some(_) => group_by(&all, all.iter().map(|it| &*it.resource_name), |it| &it.resource_name),
+    };
     let by_principal =
         group_by(&all, filters.iter().filter_map(|it| it.principal), |it| &it.principal);
     let by_host = group_by(&all, filters.iter().filter_map(|it| it.host), |it| &it.host);

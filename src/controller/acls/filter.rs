@@ -32,18 +32,12 @@ impl Filter<'_> {
             })
     }
 
-    /// Whether it also matches the wildcard, and the prefixes of its name.
-    pub(super) fn matches_other_names(&self) -> bool {
-        let [_, pattern_type, ..] = self.codes;
-        pattern_type == MATCH && self.name.is_some()
-    }
-
     /// The resource names that matching ACLs can have, given the lengths of all prefixes in use.
     /// `None` stands for any name.
     pub(super) fn names(&self, prefix_lengths: &SortedSet<usize>) -> Option<SortedSet<&str>> {
-        let name = self.name?;
+        let (name, [_, pattern_type, ..]) = (self.name?, self.codes);
         let lengths = prefix_lengths.iter().take_while(|length| **length < name.len());
         let others = lengths.filter_map(|length| name.get(..*length)).chain([WILDCARD]);
-        Some(others.take_while(|_| self.matches_other_names()).chain([name]).collect())
+        Some(others.take_while(|_| pattern_type == MATCH).chain([name]).collect())
     }
 }
