@@ -9,7 +9,7 @@ mod wide;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{env, fs};
+use std::{env, fs, thread};
 
 use clap::ValueEnum;
 use harness::{Node, Process};
@@ -109,11 +109,31 @@ const TOLERANCE: f64 = 0.015;
 /// it cannot tell, and writes on a disk thread. So a round starts again after a longer pause.
 const PAUSE_MAX: Duration = Duration::from_millis(850);
 const STARTS_MAX: usize = 8;
+/// The cost of timers is measured for this long, after the work that requests have left behind.
+const IDLE_SAMPLE_TIME: Duration = Duration::from_secs(4);
+const IDLE_SAMPLE_DELAY: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Counts per request by role and measure, such as `leader instructions`.
 type Counts = BTreeMap<String, f64>;
+
+/// The counts between two dumps.
+struct Round {
+    counts: Counts,
+    time: Duration,
+}
+
+impl Round {
+    /// Timers cost the more, the longer a round takes on this machine.
+    fn without(mut self, idle: &Self) -> Self {
+        let share = self.time.div_duration_f64(idle.time);
+        for (name, count) in &mut self.counts {
+            *count = (*count - idle.counts[name] * share).max(0.0);
+        }
+        self
+    }
+}
 
 /// Options of `bench counts`.
 #[derive(Debug, clap::Args)]
@@ -130,7 +150,7 @@ pub struct Options {
     /// Keep the profiles here, for `callgrind_annotate`.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Fail if a count exceeds its budget in this file.
+    /// Subtract the cost of idling, and fail if a count exceeds its budget in this file.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
 }
@@ -156,7 +176,8 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
         let heading = if requests[0].is_wide() { WIDE_HEADING } else { HEADING };
         print(&format!("\n{heading}\n{RULE}"));
         for &request in requests {
-            let counts = count(&mut testbed, request, options.requests, options.keep.as_deref())?;
+            let (keep, is_net) = (options.keep.as_deref(), options.budgets.is_some());
+            let counts = count(&mut testbed, request, options.requests, keep, is_net)?;
             for cells in role_cells(request, &counts) {
                 print(&format!("| {request} | {cells} |"));
             }
@@ -169,7 +190,7 @@ pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
 /// The value is the leader's instructions.
 pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Measurement, String> {
     let requests = session.count(REQUESTS);
-    let counts = count(session.testbed, request, requests, None)?;
+    let counts = count(session.testbed, request, requests, None, false)?;
     let value = counts["leader instructions"];
     Ok(Measurement { table: vec![counts], ..Measurement::of(value) })
 }
@@ -202,6 +223,7 @@ fn count(
     request: Request,
     requests: u64,
     keep: Option<&Path>,
+    is_net: bool,
 ) -> Result<Counts, String> {
     let mut send = request.prepare(testbed)?;
     let (weight, rounds_min) = (request.weight(), if request.is_wide() { WIDE_ROUNDS } else { 1 });
@@ -220,16 +242,26 @@ fn count(
     {
         rounds.push(count_round(nodes, (request, &mut send), requests, keep)?);
     }
+    if is_net {
+        thread::sleep(IDLE_SAMPLE_DELAY);
+        callgrind::dump(nodes)?;
+        let wait = || {
+            thread::sleep(IDLE_SAMPLE_TIME);
+            Ok(())
+        };
+        let idle = count_during(nodes, request, wait, requests, None)?;
+        rounds = rounds.into_iter().map(|round| round.without(&idle)).collect();
+    }
     let lower = |left: Counts, right: Counts| {
         left.into_iter().map(|(name, count)| (name.clone(), count.min(right[&name]))).collect()
     };
-    Ok(rounds.into_iter().reduce(lower).expect("there is a round"))
+    Ok(rounds.into_iter().map(|it| it.counts).reduce(lower).expect("there is a round"))
 }
 
 /// Whether all rounds of a wide request may have been disturbed.
-fn needs_another(rounds: &[Counts], roles: &[&str]) -> bool {
+fn needs_another(rounds: &[Round], roles: &[&str]) -> bool {
     let is_confirmed = |role: &&str| {
-        let counts = rounds.iter().map(|it| it[&format!("{role} instructions")]);
+        let counts = rounds.iter().map(|it| it.counts[&format!("{role} instructions")]);
         let lowest = counts.clone().fold(f64::INFINITY, f64::min);
         counts.filter(|it| *it <= lowest * (1.0 + TOLERANCE)).count() > 1
     };
@@ -241,7 +273,7 @@ fn count_round(
     (request, send): (Request, &mut impl FnMut() -> Result<(), String>),
     requests: u64,
     keep: Option<&Path>,
-) -> Result<Counts, String> {
+) -> Result<Round, String> {
     let mut send =
         |count: u64| (0..count).try_for_each(|_| send().and_then(|()| await_idle(nodes)));
     if request == Request::WideProduce {
@@ -256,9 +288,20 @@ fn count_round(
             }
         }
     }
-    let before = wakeups(nodes);
-    send(requests)?;
-    let (after, mut counts) = (wakeups(nodes), Counts::new());
+    count_during(nodes, request, || send(requests), requests, keep)
+}
+
+/// The counts from the previous dump to the end of `work`, divided among `requests`.
+fn count_during(
+    nodes: &[&Node],
+    request: Request,
+    work: impl FnOnce() -> Result<(), String>,
+    requests: u64,
+    keep: Option<&Path>,
+) -> Result<Round, String> {
+    let (before, start) = (wakeups(nodes), Instant::now());
+    work()?;
+    let (after, time, mut counts) = (wakeups(nodes), start.elapsed(), Counts::new());
     for (index, (role, profile)) in ROLES.iter().zip(callgrind::dump(nodes)?).enumerate() {
         let Totals { instructions, allocations, system_calls, cache_misses } =
             Totals::parse(&profile)?;
@@ -279,7 +322,7 @@ fn count_round(
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }
     }
-    Ok(counts)
+    Ok(Round { counts, time })
 }
 
 /// A request that finds a node still awake saves it a turn, and that would depend on timing.
@@ -298,6 +341,21 @@ fn wakeups(nodes: &[&Node]) -> Vec<u64> {
 mod tests {
     use super::*;
 
+    fn round(instructions: f64, seconds: u64) -> Round {
+        let counts = Counts::from([("leader instructions".to_owned(), instructions)]);
+        Round { counts, time: Duration::from_secs(seconds) }
+    }
+
+    #[test]
+    fn a_slower_round_has_the_same_count_without_the_cost_of_idling() {
+        for (gross, seconds) in [(510.0, 1), (580.0, 8)] {
+            assert_eq!(
+                round(gross, seconds).without(&round(40.0, 4)).counts,
+                round(500.0, 0).counts
+            );
+        }
+    }
+
     #[test]
     fn rounds_are_added_until_the_lowest_count_repeats() {
         let rising = Vec::from_iter((1..=WIDE_ROUNDS_MAX).map(|it| it as f64));
@@ -308,8 +366,7 @@ mod tests {
             (&rising[1..], true),
             (&rising, false),
         ] {
-            let round = |it: &f64| Counts::from([("leader instructions".to_owned(), *it)]);
-            let rounds = Vec::from_iter(counts.iter().map(round));
+            let rounds = Vec::from_iter(counts.iter().map(|it| round(*it, 1)));
             assert_eq!(needs_another(&rounds, &ROLES[..1]), expected, "{counts:?}");
         }
     }
