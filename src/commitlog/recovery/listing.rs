@@ -62,8 +62,9 @@ impl Recovery {
                 _ => {}
             }
         }
-        // A lookup would skip a segment without its `.timeindex`, so both indexes are rebuilt.
-        for segment in segments.values_mut().filter(|it| !timed.contains(&it.base)) {
+        // A lookup would skip the records of a rolled segment without its `.timeindex`.
+        let rolled = segments.values_mut().rev().skip(1);
+        for segment in rolled.filter(|it| it.log_bytes > 0 && !timed.contains(&it.base)) {
             segment.index_bytes = None;
         }
         if !self.found.clean_shutdown {
