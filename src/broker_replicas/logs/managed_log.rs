@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Offset};
 use commitlog::{
-    Case, Cases, CheckReason, Checkpoints, Durability, Log, LogEffects, LogState, SetAsideFiles,
+    Case, Cases, CheckReason, Checkpoints, Durability, Log, LogEffects, LogState, RestartPoint,
+    SetAsideFiles,
 };
 use protocol::replica_logs::Integrity;
 use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
 
 use super::config::PartitionConfig;
-use super::truncations::Extent;
 
 /// A move that has not asked again within this time has been cancelled.
 const AVOID_JOURNAL_FOR: Duration = Duration::from_secs(1);
@@ -34,6 +34,17 @@ pub enum StoredLog {
     Absent,
     /// It is, or may be, in an offline log directory.
     Offline,
+}
+
+/// What a truncation to an offset leaves.
+#[derive(Debug)]
+pub(super) enum Extent {
+    /// The records from the offset on are removed.
+    Tail,
+    /// The log is emptied and restarts at the offset.
+    Full,
+    /// The log is emptied, and has remote records from the offset on.
+    Restart(Box<RestartPoint>),
 }
 
 /// Offsets beyond which appends are not acknowledged, because a future replica lacks them.

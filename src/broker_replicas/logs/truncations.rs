@@ -7,9 +7,9 @@
 //! set aside, and before the log takes new records.
 
 use base::{Offset, Token};
-use commitlog::RestartPoint;
 
 use super::log_set::LogSet;
+use super::managed_log::Extent;
 use crate::context::Context;
 
 #[derive(Debug)]
@@ -17,16 +17,6 @@ pub(super) struct Truncation {
     pub(super) token: Token,
     pub(super) offset: Offset,
     pub(super) extent: Extent,
-}
-
-#[derive(Debug)]
-pub(super) enum Extent {
-    /// The records from the offset on are removed.
-    Tail,
-    /// The log is emptied and restarts at the offset.
-    Full,
-    /// The log is emptied, and has remote records from the offset on.
-    Restart(Box<RestartPoint>),
 }
 
 impl Truncation {

@@ -62,11 +62,7 @@ impl Recovery {
                 _ => {}
             }
         }
-        // A lookup would skip the records of a rolled segment without its `.timeindex`.
-        let rolled = segments.values_mut().rev().skip(1);
-        for segment in rolled.filter(|it| it.log_bytes > 0 && !timed.contains(&it.base)) {
-            segment.index_bytes = None;
-        }
+        mark_without_time_index_for_recovery(&mut segments, &timed);
         if !self.found.clean_shutdown {
             mark_half_deleted_for_recovery(&mut segments, &leftovers);
         }
@@ -149,6 +145,17 @@ impl Recovery {
         let path = self.params.directory.join(names::PARTITION_METADATA);
         let content = checkpoint_format::format_partition_metadata(self.params.topic_id);
         self.stage = Stage::WritingMetadata(AtomicFile::replace(path, content, STEP, out));
+    }
+}
+
+/// A lookup would skip the records of a rolled segment that is not among those with a `.timeindex`.
+fn mark_without_time_index_for_recovery(
+    segments: &mut BTreeMap<Offset, SegmentFiles>,
+    timed: &BTreeSet<Offset>,
+) {
+    let rolled = segments.values_mut().rev().skip(1);
+    for segment in rolled.filter(|it| it.log_bytes > 0 && !timed.contains(&it.base)) {
+        segment.index_bytes = None;
     }
 }
 
