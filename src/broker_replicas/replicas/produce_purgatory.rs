@@ -182,8 +182,10 @@ impl ProducePurgatory {
                     PartState::Done(_) => None,
                 });
             debug_assert_eq!(unfinished.clone().count(), delayed.missing, "miscounted batches");
-            let (slowest, milestone, position) =
-                unfinished.min_by_key(|it| it.1).expect("a finished request is not parked");
+            // No batch is slower than an unwritten one, so a backlog is not scanned to its end.
+            let unwritten = unfinished.clone().next().filter(|it| it.1.is_none());
+            let slowest = unwritten.or_else(|| unfinished.min_by_key(|it| it.1));
+            let (slowest, milestone, position) = slowest.expect("a finished request is not parked");
             let follower = position.and_then(|(log, end)| behind(log, end));
             delayed.follower = follower.unwrap_or(NodeId::NONE);
             let is_slow = cx.now.mono >= delayed.arrived + SLOW_MIN;
