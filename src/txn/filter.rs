@@ -4,16 +4,10 @@ use std::sync::Arc;
 
 use base::{ProducerId, SortedSet};
 use protocol::{ErrorCode, ListTransactionsRequest, Str};
-use regex::bytes::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
 
+use crate::pattern::compile;
 use crate::state::State;
-
-/// Parsing precedes the check of the compiled size, and can take kilobytes per pattern byte.
-const PATTERN_BYTES_MAX: usize = 2 << 10;
-/// Bounds the time to compile a pattern and to match it.
-const COMPILED_PATTERN_BYTES_MAX: usize = 512 << 10;
-/// A pattern that needs more is compiled with ASCII classes.
-const UNICODE_PATTERN_BYTES_MAX: usize = 128 << 10;
 
 /// Selects transactional ids. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,15 +29,12 @@ impl ListFilter {
         let named = request.state_filters.iter().filter_map(|name| State::from_name(name));
         let named = named.fold(0, |states, state| states | bit(state));
         let pattern = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
-        if pattern.is_some_and(|text| text.len() > PATTERN_BYTES_MAX) {
-            return Err(ErrorCode::INVALID_REGULAR_EXPRESSION);
-        }
-        let pattern = pattern.map(compile).transpose();
+        let pattern = pattern.map(|it| compile(it).ok_or(ErrorCode::INVALID_REGULAR_EXPRESSION));
         Ok(Self {
             states: if request.state_filters.is_empty() { u8::MAX } else { named },
             producer_ids: Arc::new(request.producer_id_filters.iter().copied().collect()),
             longer_than_ms: request.duration_filter,
-            pattern: pattern.map_err(|_| ErrorCode::INVALID_REGULAR_EXPRESSION)?,
+            pattern: pattern.transpose()?,
         })
     }
 
@@ -69,19 +60,4 @@ pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<Str> {
 
 fn bit(state: State) -> u8 {
     1 << state as u8
-}
-
-/// Compiles a pattern that must match a whole id.
-fn compile(pattern: &str) -> Result<Regex, regex::Error> {
-    let build = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(UNICODE_PATTERN_BYTES_MAX);
-        // Case folding and long repetitions of `\w` compile only for ASCII.
-        builder
-            .build()
-            .or_else(|_| builder.unicode(false).size_limit(COMPILED_PATTERN_BYTES_MAX).build())
-    };
-    // Anchoring would balance the parentheses of `a)(b`.
-    build(pattern)?;
-    build(&format!("^(?:{pattern})$"))
 }

@@ -10,6 +10,7 @@ mod config;
 mod filter;
 mod machine;
 mod message;
+mod pattern;
 mod record;
 mod rules;
 mod state;

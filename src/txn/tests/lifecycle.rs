@@ -229,11 +229,28 @@ fn list_filters() {
         assert_eq!(harness.call(Request::List(filter)), expected, "{request:?}");
     }
     assert_eq!(unknown_states(&state("empty")), ["empty"]);
+}
+
+#[test]
+fn list_patterns_can_be_long_and_use_unicode_where_that_is_cheap() {
+    let pattern = |text: &str| ListTransactionsRequest {
+        transactional_id_pattern: Some(text.into()),
+        ..Default::default()
+    };
+    let teams = |count, rest| Vec::from_iter((0..count).map(|it| format!("team{it}-{rest}")));
     let class = |bytes: usize| format!("[{}]", "a".repeat(bytes - 2));
-    assert!(ListFilter::new(&pattern(&class(2_048))).is_ok());
-    let uuids = Vec::from_iter((0..90).map(|team| format!("team{team}-[0-9a-f-]{{36}}")));
-    assert!(ListFilter::new(&pattern(&uuids.join("|"))).is_ok());
-    for text in ["a)(b", "(a{1000}){1000}", &class(2_049)] {
+    for (text, id, expected) in [
+        (&*teams(1_000, ".*").join("|"), "team999-é", true),
+        (&teams(90, "[0-9a-f-]{36}").join("|"), "team1-0", false),
+        (&class(32_768), "a", true),
+        ("(?i)[é].", "Éé", true),
+        (&format!("(?i)é{}", r"[\s\S]?".repeat(9)), "É", false),
+    ] {
+        let filter = ListFilter::new(&pattern(text)).unwrap();
+        let is_selected = filter.selects(id, crate::state::State::Empty, base::ProducerId(0), 0);
+        assert_eq!(is_selected, expected, "{id}");
+    }
+    for text in ["a)(b", "(a{1000}){1000}", "(?u)a", "(?iu:a)", &class(32_769)] {
         let error = ListFilter::new(&pattern(text)).unwrap_err();
         assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);
     }
