@@ -12,9 +12,6 @@ use shard_messages::{ConnectionNotice, Endpoint, Message, Request};
 
 use super::listeners::{Listeners, number_of};
 
-/// Connections that are held until the broker is running. Further ones are closed.
-const HELD_CONNECTIONS_MAX: usize = 1 << 10;
-
 #[derive(Debug)]
 enum State {
     /// The broker is not running yet. Each connection is held with the token of its listener.
@@ -119,7 +116,7 @@ impl Acceptor {
     ) {
         let descriptors = cx.setup.connections_max.map_or(usize::MAX, |it| it as usize);
         match &mut self.state {
-            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX.min(descriptors) => {
+            State::Holding(held) if held.len() < descriptors => {
                 held.push((token, socket, peer));
             }
             State::Holding(_) | State::Closed => {
@@ -205,13 +202,14 @@ mod tests {
     const LISTENER: Token = Token::from_bits(0);
 
     #[test]
-    fn early_connections_are_held_up_to_a_limit_and_then_balanced() {
+    fn early_connections_are_held_up_to_the_file_limit_and_then_balanced() {
         let mut fixture = Fixture::new("");
+        fixture.setup.connections_max = Some(2_024);
         let mut acceptor = Acceptor::new(&fixture.setup);
         acceptor.listen(&mut fixture.cx());
         fixture.effects.drain();
         let peer = ([127, 0, 0, 1], 1).into();
-        for bits in 0..=HELD_CONNECTIONS_MAX as u64 {
+        for bits in 0..=2_024 {
             acceptor.on_accepted(
                 &mut fixture.cx(),
                 LISTENER,
@@ -228,7 +226,7 @@ mod tests {
                 counts[usize::from(to.0)] += 1;
             }
         }
-        assert_eq!(counts, [524, 500]);
+        assert_eq!(counts, [1_024, 1_000]);
     }
 
     #[test]
