@@ -125,7 +125,14 @@ fn signatures_and_claims_are_checked() {
         let [case, expected, token] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!() };
         assert_eq!(log_in(&node, bearer::present(token, &[])), expected, "{case}");
     }
-    assert_eq!(log_in(&node, bearer::present(&"a".repeat(1 << 16), &[])), "the token is too long");
+}
+
+#[test]
+fn a_token_with_large_claims_is_accepted() {
+    let claim = "unsecuredLoginStringClaim";
+    let options = format!("{claim}_sub=ann {claim}_groups={}", "g".repeat(100_000));
+    let node = build(OAUTH, "").unwrap();
+    assert_eq!(log_in(&node, oauth_client(&options, "").start("")), "ann");
 }
 
 #[test]

@@ -23,11 +23,14 @@ const SHARE_SESSION_PARTITIONS_MAX: usize = 1 << 22;
 /// The memory for large decompression windows: four of the largest, with their buffers.
 const WINDOW_BYTES_MAX: usize = 4 * ((1 << records::ZSTD_WINDOW_LOG_MAX) + (1 << 20));
 
-/// The memory for requests that wait for other members is half of the request memory, or this.
+/// The least memory for requests that wait for other members.
 const REBALANCE_BYTES_MIN: usize = 256 << 20;
 
-/// Fetches that wait for records may have this fraction of the machine's memory.
-const LONG_POLL_DIVISOR: usize = 8;
+/// Fetches that wait for records may have this fraction of the machine's memory. So may requests
+/// that wait for other members.
+const WAITING_DIVISOR: usize = 8;
+/// The same for the received parts of stalled requests.
+const STALLED_DIVISOR: usize = 16;
 
 /// Created once per node.
 #[derive(Debug)]
@@ -95,6 +98,7 @@ impl SharedState {
         let count = |setting: i32| usize::try_from(setting).unwrap_or(0);
         let fetch_slots = count(settings.max_incremental_fetch_session_cache_slots);
         let windows = SharedMemory::new(WINDOW_BYTES_MAX);
+        let waiting_bytes = resources.host_memory_bytes / WAITING_DIVISOR;
         Self {
             fetch_sessions: FetchCache::new(fetch_slots, resources.data_shards),
             implicit_session_partitions: SharedMemory::new(FetchCache::partitions_max(
@@ -114,9 +118,9 @@ impl SharedState {
             set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
             copy_rooms: (0..resources.log_directories).map(|_| CopyRoom::default()).collect(),
             kafka_followers: KafkaFollowers::default(),
-            requests: RequestMemory::new(resources.memory_bytes, resources.data_shards),
-            long_polls: SharedMemory::new(resources.host_memory_bytes / LONG_POLL_DIVISOR),
-            rebalances: SharedMemory::new(REBALANCE_BYTES_MIN.max(resources.memory_bytes / 2)),
+            requests: request_memory(resources),
+            long_polls: SharedMemory::new(waiting_bytes),
+            rebalances: SharedMemory::new(waiting_bytes.max(REBALANCE_BYTES_MIN)),
             spare_cores: SpareCores::new(
                 resources.data_shards,
                 resources.data_cores,
@@ -141,6 +145,16 @@ impl SharedState {
             windows,
         }
     }
+}
+
+/// Stalled requests do not exceed a budget that the operator has set.
+fn request_memory(resources: Resources<'_>) -> RequestMemory {
+    let memory = RequestMemory::new(resources.memory_bytes, resources.data_shards);
+    if resources.config.simple.queued_max_request_bytes > 0 {
+        return memory;
+    }
+    let shards = usize::from(resources.data_shards.max(1));
+    memory.with_stalled_bytes(resources.host_memory_bytes / STALLED_DIVISOR / shards)
 }
 
 fn fixed_rate(bytes_per_second: i64) -> SharedRate {

@@ -98,6 +98,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) limits: Limits,
     /// The shard's even part of the node's budget.
     part: usize,
+    /// The read-ahead up to which stalled frames are demoted.
+    stalled_bytes_max: usize,
     share: Share,
     /// Whether it holds or waits for anything of the node's, or has waiters that may need to.
     is_borrowing: bool,
@@ -117,6 +119,7 @@ impl MemoryBudget {
         Self {
             limits,
             part: memory.part_bytes(),
+            stalled_bytes_max: memory.stalled_bytes().max(memory.part_bytes() / 4),
             share: Share::new(memory),
             is_borrowing: false,
             retry_at: None,
@@ -156,8 +159,9 @@ impl MemoryBudget {
     }
 
     /// Whether this many bytes of a partial frame can be kept without a reservation.
-    pub(crate) fn can_demote(&self, held_bytes: usize) -> bool {
-        self.read_ahead_bytes + held_bytes <= self.part / 4
+    pub(crate) fn can_demote(&self, held_bytes: usize, is_stalled: bool) -> bool {
+        let limit = if is_stalled { self.stalled_bytes_max } else { self.part / 4 };
+        self.read_ahead_bytes + held_bytes <= limit
     }
 
     /// Whether a request of this cost would hold up a queue of ordinary ones.

@@ -393,7 +393,7 @@ impl Connection {
     /// Gives the reservation back, keeps what has arrived, and queues in the slow tier.
     pub(crate) fn demote(&mut self, now: Instant, own: Token, budget: &mut MemoryBudget) {
         let Admission::Receiving(mut claim) = self.admission else { return };
-        if budget.can_demote(self.frames.held_bytes()) {
+        if budget.can_demote(self.frames.held_bytes(), self.stalled_checks > 0) {
             budget.cancel_reservation(claim.account, claim.cost);
             claim.account.tier = Tier::Slow;
             self.claim(now, own, claim, budget);

@@ -475,7 +475,10 @@ impl<S: Default> Server<S> {
             let limits = (&self.apis, self.settings.request_bytes_max);
             match connection.poll(now, token, limits, &mut self.budget) {
                 Ok(Poll::Pending) => {}
-                Ok(Poll::Login(frame, claim)) => self.authenticator.push(now, token, &frame, claim),
+                Ok(Poll::Login(frame, claim)) => {
+                    self.budget.add_work(claim.account, frame.len());
+                    self.authenticator.push(now, token, &frame, claim);
+                }
                 Ok(Poll::NextTurn) => self.next_turn.push(token),
                 Ok(Poll::Request(frame, claim)) => match self.start(now, token, frame, claim) {
                     Ok(started) => return Some(started),
@@ -850,8 +853,8 @@ impl<S: Default> Server<S> {
                 Timer::Idle => self.close_idle(now, effects),
                 Timer::Clients => self.flush_clients(now),
                 Timer::StallCheck => {
-                    self.demote_slow(now);
                     self.close_stalled(now, effects);
+                    self.demote_slow(now);
                 }
                 Timer::Flush(socket) => {
                     effects.socket(SocketEffect::Close { socket, flush: false });

@@ -29,8 +29,6 @@ const STRIMZI_IMPLIED: &str = "sasl.server.callback.handler.class is not set, so
 const STRIMZI_IGNORED: &str = "the oauth.* options do not affect validation, because \
     sasl.server.callback.handler.class is not Strimzi's validator";
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// Bounds the JSON that a shard parses for an unauthenticated client.
-const TOKEN_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, LoginError> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
@@ -166,9 +164,6 @@ impl ServerExchange for Exchange {
         let Validator { rules, keys, awaits_reload, .. } = &*self.validator;
         if keys.as_ref().is_some_and(|keys| Some(keys.latest().1) == self.missed_at) {
             return Ok(ServerStep::Pending);
-        }
-        if message.len() > TOKEN_BYTES_MAX {
-            return Err("the token is too long".into());
         }
         let (authorization_id, token) =
             bearer::parse(message).ok_or("malformed OAUTHBEARER message")?;

@@ -60,8 +60,28 @@ pub(super) fn waiting_bytes(envelope: &GroupEnvelope) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use base::{ShardId, Token};
+    use broker_replicas::budgets::Resources;
+    use broker_replicas::fixture::Fixture;
+    use broker_replicas::shared_state::SharedState;
 
     use super::*;
+
+    #[test]
+    fn a_large_machine_has_room_for_all_members_of_a_large_group() {
+        let shared = SharedState::new(Resources {
+            config: &Fixture::new("").setup.config,
+            data_shards: 2,
+            data_cores: 2,
+            memory_bytes: 256 << 20,
+            host_memory_bytes: 16 << 30,
+            log_directories: 1,
+            dirty_bytes_max: 256 << 20,
+            producer_bytes_max: 256 << 20,
+        });
+        let mut shard = Rebalances::new(shared.rebalances);
+        let requester = |id| Requester { shard: ShardId(0), id: Token::from_bits(id) };
+        assert!((0..10_000).all(|id| shard.admit(requester(id), 100_000)));
+    }
 
     #[test]
     fn flooded_shards_stay_within_the_memory_of_the_node_and_leave_some_to_others() {

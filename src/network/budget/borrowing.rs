@@ -21,6 +21,8 @@ pub struct RequestMemory {
     /// The budget divided by the number of servers.
     part_bytes: usize,
     own_bytes: usize,
+    /// What each server may keep of frames that have stopped arriving.
+    stalled_bytes: usize,
     pool: SharedMemory,
     /// Slots for each account, and lastly for oversized requests.
     overdrafts: Arc<[SharedMemory; ACCOUNTS + 1]>,
@@ -34,7 +36,18 @@ impl RequestMemory {
         let own_bytes = part_bytes / 2 / if servers == 1 { 1 } else { OWN_DIVISOR };
         let pool = SharedMemory::new((part_bytes / 2 - own_bytes) * servers);
         let overdrafts = Arc::new(std::array::from_fn(|_| SharedMemory::new(OVERDRAFTS_MAX)));
-        Self { part_bytes, own_bytes, pool, overdrafts }
+        Self { part_bytes, own_bytes, stalled_bytes: 0, pool, overdrafts }
+    }
+
+    /// Lets each server keep this much of frames that have stopped arriving, even if that exceeds
+    /// its read-ahead. They can then give their reservations to other requests.
+    #[must_use]
+    pub fn with_stalled_bytes(self, stalled_bytes: usize) -> Self {
+        Self { stalled_bytes, ..self }
+    }
+
+    pub(super) fn stalled_bytes(&self) -> usize {
+        self.stalled_bytes
     }
 
     pub(super) fn part_bytes(&self) -> usize {

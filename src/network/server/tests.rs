@@ -311,6 +311,23 @@ fn slow_and_oversized_requests_do_not_hold_up_a_quick_producer() {
 }
 
 #[test]
+fn a_crowd_of_stalled_uploads_gives_way_as_far_as_its_memory_allows() {
+    for (stalled_bytes, started) in [(64 * MB, 1), (16 * MB, 0)] {
+        let memory = RequestMemory::new(32 * MB, 1).with_stalled_bytes(stalled_bytes);
+        let mut harness = Harness::sharing(memory);
+        let half = produce(1, MB).slice(..MB / 2);
+        for _ in 0..100 {
+            harness.connect(std::slice::from_ref(&half));
+        }
+        harness.settle();
+        harness.connect(&[produce(1, MB)]);
+        harness.advance(Duration::from_secs(3));
+        assert_eq!((harness.started, harness.closed_count()), (started, 0));
+        assert!(harness.peak_bytes <= 24 * MB + stalled_bytes, "{}", harness.peak_bytes);
+    }
+}
+
+#[test]
 fn a_small_request_leaves_the_bulk_queue_once_it_is_alone() {
     let mut harness = Harness::new(MB);
     harness.connect(&[produce(-1, MB)]);
