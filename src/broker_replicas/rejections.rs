@@ -78,6 +78,8 @@ struct Rejection {
     is_retriable: bool,
     /// Whether the batch at `first` has had its one retry for a gap.
     had_gap: bool,
+    /// Whether the producer is expected to resend that batch to another broker.
+    is_redirected: bool,
 }
 
 /// Blocks a range of ids. Ids are allocated in rising order, so new producers spare the old ones.
@@ -114,6 +116,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
             next,
             is_retriable: error.is_retriable(),
             had_gap: false,
+            is_redirected: false,
         };
         match self.entries.get_mut(&key) {
             // A fenced producer must not displace its successor.
@@ -122,6 +125,18 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
             Some(old) => *old = Rejection { had_gap: old.had_gap && old.is_of(batch), ..new },
             None if has_room => drop(self.entries.insert(key, new)),
             None => self.overflow(now, at.0, batch),
+        }
+    }
+
+    /// Remembers that a connection's batch was rejected because this broker has no replica.
+    ///
+    /// The producer continues elsewhere, and may return with any later sequence. So only the batch
+    /// directly behind it is blocked, and the log finds other gaps. A producer's first batch blocks
+    /// all later ones, because no log knows that producer yet.
+    pub fn record_redirect(&mut self, now: Instant, at: (S, P), batch: BatchSequence) {
+        self.record(now, at, batch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        if let Some(entry) = self.entries.get_mut(&(at.0, at.1, batch.producer_id)) {
+            entry.is_redirected |= entry.is_of(batch) && batch.first != 0;
         }
     }
 
@@ -215,9 +230,10 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
 }
 
 impl Rejection {
-    /// Whether the batch comes later than the one to resend, and [`BLOCK_TIME`] has not elapsed.
+    /// Whether the batch comes later than one to resend here, and [`BLOCK_TIME`] has not elapsed.
     fn blocks(&self, now: Instant, batch: BatchSequence) -> bool {
         self.epoch == batch.epoch
+            && !self.is_redirected
             && is_later(batch.first, self.first)
             && now < self.rejected_at + BLOCK_TIME
     }
@@ -304,6 +320,23 @@ mod tests {
         table.record(later, (0, ()), batch(1, 0, 104), FULL);
         assert_eq!(send(&mut table, later + RETENTION, batch(2, 0, 0)), None);
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn a_producer_that_has_continued_elsewhere_may_return_at_once() {
+        // The redirected sequence, those that arrive next, and their results.
+        let cases = [
+            (10, [50, 52, 54, 56], [None; 4]),
+            (10, [12, 14, 12, 14], [RETRY, RETRY, None, None]),
+            (10, [12, 14, 10, 12], [RETRY, RETRY, None, None]),
+            (0, [4, 4, 0, 2], [RETRY, RETRY, None, None]),
+        ];
+        for (redirected, sequences, expected) in cases {
+            let (mut table, now) = (Rejections::default(), Instant::ZERO);
+            table.record_redirect(now, (0, ()), batch(1, 0, redirected));
+            let results = sequences.map(|it| send(&mut table, now, batch(1, 0, it)));
+            assert_eq!(results, expected, "{sequences:?} after {redirected}");
+        }
     }
 
     #[test]

@@ -235,6 +235,9 @@ fn keep_order<T>(
     let place = place.and_then(|place| rejections.check(now, at, batch).map_or(Ok(place), Err));
     match &place {
         Ok(_) => rejections.clear(now, at, batch),
+        Err(rejection) if rejection.error == ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+            rejections.record_redirect(now, at, batch);
+        }
         Err(rejection) => rejections.record(now, at, batch, rejection.error),
     }
     place
