@@ -1,5 +1,7 @@
 //! Compiles the pattern of ListTransactions in bounded time and memory.
 
+use std::convert::Infallible;
+
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::parse::Parser;
@@ -15,8 +17,10 @@ const COMPILED_BYTES_MAX: usize = 512 << 10;
 const UNICODE_COMPILED_BYTES_MAX: usize = 128 << 10;
 /// A Unicode class can take kilobytes before it is compiled.
 const UNICODE_CLASSES_MAX: usize = 256;
-/// Folding its case can take milliseconds.
+/// Folding the case of a wide one can take milliseconds.
 const FOLDED_CLASSES_MAX: usize = 4;
+/// A range with more characters makes its class wide.
+const NARROW_RANGE_MAX: usize = 128;
 
 /// Compiles a pattern that must match a whole id, unless it is invalid or too large.
 pub(crate) fn compile(pattern: &str) -> Option<Regex> {
@@ -34,8 +38,13 @@ pub(crate) fn compile(pattern: &str) -> Option<Regex> {
             .nfa_size_limit(Some(bytes_max));
         Regex::builder().configure(config).build_from_hir(&whole).ok()
     };
-    let is_cheap = ast::visit(&syntax, UnicodeCost::default()).ok()?;
-    let unicode = if is_cheap { build(true, UNICODE_COMPILED_BYTES_MAX) } else { None };
+    let Ok(cost) = ast::visit(&syntax, UnicodeCost::default());
+    let unicode = match cost.is_cheap() {
+        true => build(true, UNICODE_COMPILED_BYTES_MAX),
+        // The flag would override the choice of ASCII.
+        false if cost.has_unicode_flag => return None,
+        false => None,
+    };
     unicode.or_else(|| build(false, COMPILED_BYTES_MAX))
 }
 
@@ -43,42 +52,56 @@ pub(crate) fn compile(pattern: &str) -> Option<Regex> {
 #[derive(Default)]
 struct UnicodeCost {
     classes: usize,
+    /// Whether brackets or a property can hold thousands of characters, each of which is folded.
+    has_wide_class: bool,
     ignores_case: bool,
+    has_unicode_flag: bool,
 }
 
 impl UnicodeCost {
-    /// The flag `u` is an error, because it would override the choice of ASCII.
-    fn visit_flags(&mut self, flags: &Flags) -> Result<(), ()> {
+    fn is_cheap(&self) -> bool {
+        let folds = self.ignores_case && self.has_wide_class;
+        self.classes <= if folds { FOLDED_CLASSES_MAX } else { UNICODE_CLASSES_MAX }
+    }
+
+    fn visit_flags(&mut self, flags: &Flags) {
         self.ignores_case |= flags.flag_state(Flag::CaseInsensitive) == Some(true);
-        if flags.flag_state(Flag::Unicode) == Some(true) { Err(()) } else { Ok(()) }
+        self.has_unicode_flag |= flags.flag_state(Flag::Unicode) == Some(true);
     }
 }
 
 impl Visitor for UnicodeCost {
-    type Output = bool;
-    type Err = ();
+    type Output = Self;
+    type Err = Infallible;
 
-    fn finish(self) -> Result<bool, ()> {
-        Ok(self.classes <= if self.ignores_case { FOLDED_CLASSES_MAX } else { UNICODE_CLASSES_MAX })
+    fn finish(self) -> Result<Self, Infallible> {
+        Ok(self)
     }
 
-    fn visit_pre(&mut self, node: &Ast) -> Result<(), ()> {
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        self.has_wide_class |= matches!(node, Ast::ClassUnicode(_));
         match node {
-            Ast::Flags(set) => self.visit_flags(&set.flags)?,
-            Ast::Group(group) if let Some(flags) = group.flags() => self.visit_flags(flags)?,
+            Ast::Flags(set) => self.visit_flags(&set.flags),
+            Ast::Group(group) if let Some(flags) = group.flags() => self.visit_flags(flags),
             Ast::ClassBracketed(_) | Ast::ClassPerl(_) | Ast::ClassUnicode(_) => self.classes += 1,
             _ => {}
         }
         Ok(())
     }
 
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), ()> {
-        use ClassSetItem::{Bracketed, Perl, Unicode};
-        self.classes += usize::from(matches!(item, Bracketed(_) | Perl(_) | Unicode(_)));
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        use ClassSetItem::{Ascii, Bracketed, Perl, Range, Unicode};
+        let is_class = matches!(item, Bracketed(_) | Perl(_) | Unicode(_));
+        self.classes += usize::from(is_class);
+        self.has_wide_class |= match item {
+            Range(range) => (range.start.c..range.end.c).nth(NARROW_RANGE_MAX).is_some(),
+            Ascii(class) => class.negated,
+            _ => is_class,
+        };
         Ok(())
     }
 
-    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), ()> {
+    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), Infallible> {
         self.classes += 2;
         Ok(())
     }

@@ -243,14 +243,15 @@ fn list_patterns_can_be_long_and_use_unicode_where_that_is_cheap() {
         (&*teams(1_000, ".*").join("|"), "team999-é", true),
         (&teams(90, "[0-9a-f-]{36}").join("|"), "team1-0", false),
         (&class(32_768), "a", true),
-        ("(?i)[é].", "Éé", true),
+        ("(?iu)[é].", "Éé", true),
+        (&format!("(?i)é{}", "[a-z]?".repeat(9)), "É", true),
         (&format!("(?i)é{}", r"[\s\S]?".repeat(9)), "É", false),
     ] {
         let filter = ListFilter::new(&pattern(text)).unwrap();
         let is_selected = filter.selects(id, crate::state::State::Empty, base::ProducerId(0), 0);
         assert_eq!(is_selected, expected, "{id}");
     }
-    for text in ["a)(b", "(a{1000}){1000}", "(?u)a", "(?iu:a)", &class(32_769)] {
+    for text in ["a)(b", "(a{1000}){1000}", &r"(?iu:[\s\S])".repeat(9), &class(32_769)] {
         let error = ListFilter::new(&pattern(text)).unwrap_err();
         assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);
     }
