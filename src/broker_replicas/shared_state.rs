@@ -23,7 +23,7 @@ const SHARE_SESSION_PARTITIONS_MAX: usize = 1 << 22;
 /// The memory for large decompression windows: four of the largest, with their buffers.
 const WINDOW_BYTES_MAX: usize = 4 * ((1 << records::ZSTD_WINDOW_LOG_MAX) + (1 << 20));
 
-/// The least memory for requests that wait for other members.
+/// Requests that wait for other members have at least this, and half of the request memory.
 const REBALANCE_BYTES_MIN: usize = 256 << 20;
 
 /// Fetches that wait for records may have this fraction of the machine's memory. So may requests
@@ -120,7 +120,9 @@ impl SharedState {
             kafka_followers: KafkaFollowers::default(),
             requests: request_memory(resources),
             long_polls: SharedMemory::new(waiting_bytes),
-            rebalances: SharedMemory::new(waiting_bytes.max(REBALANCE_BYTES_MIN)),
+            rebalances: SharedMemory::new(
+                waiting_bytes.max(resources.memory_bytes / 2).max(REBALANCE_BYTES_MIN),
+            ),
             spare_cores: SpareCores::new(
                 resources.data_shards,
                 resources.data_cores,
