@@ -743,9 +743,13 @@ impl Network {
         while let Some((owner, socket)) = self.to_send.pop_front() {
             self.send_on(owner, socket, 0, files, ctx);
         }
-        if self.to_send_files.is_empty() {
-            return;
+        if !self.to_send_files.is_empty() {
+            self.send_files(files, ctx);
         }
+        self.scratch.gathered.end_of_turn();
+    }
+
+    fn send_files<M>(&mut self, files: &mut Files, ctx: &mut Context<'_, M>) {
         let mut left = self.settings.send_file_turn_bytes;
         let sharing = self.to_send_files.len().clamp(1, TURN_FILE_SENDERS_MAX);
         let share = left / sharing;
@@ -756,8 +760,6 @@ impl Network {
             let Some((owner, socket)) = self.to_send_files.pop_front() else { break };
             left -= self.send_on(owner, socket, share.min(left), files, ctx);
         }
-        // It keeps files open.
-        self.scratch.layout.clear();
     }
 
     /// Sends on one connection, and returns how much of the `file_bytes` budget it used.

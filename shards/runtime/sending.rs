@@ -384,7 +384,7 @@ impl SendQueue {
                 }
                 Pending::Bytes(bytes) => {
                     let length = bytes.len().min(room);
-                    batch.push(&bytes[..length])?;
+                    batch.push(&bytes[..length], self.parts.len() == 1)?;
                     length
                 }
                 Pending::File { file, position, left } => {
@@ -393,7 +393,7 @@ impl SendQueue {
                         Err(file) => return Ok(Some(SendStatus::Unopened(file.clone()))),
                     };
                     let left = usize::try_from(*left).unwrap_or(usize::MAX);
-                    match file.read_cached(batch.gathered(), *position, left.min(room)) {
+                    match batch.gathered().push_slice(file, *position, left.min(room)) {
                         Ok(0) => return Err(unexpected_eof()),
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                             let length = left.min(uring::REQUEST_BYTES as usize);

@@ -6,11 +6,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use tls::Session;
 use uring::Socket;
 
-use crate::scratch::Scratch;
+use crate::scratch::{GATHERED_BYTES_MAX, Gathered, Scratch};
 
 /// Plaintext that is encrypted for one system call. It is also the most ciphertext that a blocked
 /// connection holds.
-pub(crate) const BATCH_BYTES: usize = 128 << 10;
+pub(crate) const BATCH_BYTES: usize = GATHERED_BYTES_MAX;
 /// The most plaintext in one TLS record.
 pub(crate) const RECORD_BYTES: usize = 16 << 10;
 /// Room for a batch's record headers and tags, and for a key update.
@@ -102,9 +102,7 @@ impl TlsStream {
     /// Starts a batch. The stream must be drained.
     pub(crate) fn batch<'a>(&'a mut self, scratch: &'a mut Scratch) -> Batch<'a> {
         assert!(self.is_drained(), "TLS records must be sent in order");
-        scratch.layout.clear();
-        scratch.gathered.clear();
-        scratch.gathered.reserve(BATCH_BYTES);
+        scratch.gathered.restart();
         scratch.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);
         Batch { stream: self, scratch, encrypted_bytes: 0 }
     }
@@ -135,17 +133,18 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// Small parts share a record. Large ones are encrypted without a copy.
-    pub(crate) fn push(&mut self, plain: &[u8]) -> io::Result<()> {
-        if plain.len() < RECORD_BYTES / 2 {
-            self.scratch.gathered.extend_from_slice(plain);
+    /// Small parts share a record. A large one is encrypted without a copy, and so is a last one
+    /// that has nothing to share a record with.
+    pub(crate) fn push(&mut self, plain: &[u8], is_last: bool) -> io::Result<()> {
+        if plain.len() < RECORD_BYTES / 2 && !(is_last && self.scratch.gathered.is_empty()) {
+            self.scratch.gathered.push(plain);
             return Ok(());
         }
         self.encrypt(plain)
     }
 
     /// The buffer to which file contents are appended.
-    pub(crate) fn gathered(&mut self) -> &mut BytesMut {
+    pub(crate) fn gathered(&mut self) -> &mut Gathered {
         &mut self.scratch.gathered
     }
 
@@ -162,12 +161,11 @@ impl Batch<'_> {
     /// Encrypts the gathered parts, then `last`.
     fn encrypt(&mut self, last: &[u8]) -> io::Result<()> {
         let Scratch { gathered, encrypted, .. } = self.scratch;
-        for plain in [&gathered[..], last].into_iter().filter(|plain| !plain.is_empty()) {
+        for plain in [gathered.take(), last].into_iter().filter(|plain| !plain.is_empty()) {
             let wire = &mut encrypted[self.encrypted_bytes..];
             self.encrypted_bytes += self.stream.session.encrypt(plain, wire).map_err(tls_error)?;
             self.stream.unreported_bytes += plain.len();
         }
-        gathered.clear();
         Ok(())
     }
 }

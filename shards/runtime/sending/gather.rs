@@ -2,18 +2,17 @@
 //!
 //! With `sendfile`, each slice and each header is a TCP segment that wakes the receiver. For a
 //! small slice that costs more than a copy. No copy is kept, so a slow client holds no memory.
-//! The followers of a partition get the same slices in one turn, so these are read only once.
 
 use std::io;
 
 use uring::Socket;
 
 use super::{Pending, SendBudget, SendQueue};
-use crate::scratch::{GatheredPart, Scratch};
+use crate::scratch::{Gathered, Scratch};
 
 /// Larger parts are not copied.
 const PART_BYTES_MAX: usize = 64 << 10;
-const GATHERED_BYTES_MAX: usize = 120 << 10;
+const SENT_BYTES_MAX: usize = 120 << 10;
 const PARTS_MAX: usize = 64;
 
 impl SendQueue {
@@ -34,31 +33,31 @@ impl SendQueue {
         scratch: &mut Scratch,
         budget: &mut SendBudget<'_>,
     ) -> io::Result<Option<bool>> {
-        let gathered = self.gather(scratch, budget);
-        if gathered == 0 {
+        let gathered = self.gather(&mut scratch.gathered, budget);
+        if gathered.is_empty() {
             return Ok(None);
         }
-        let taken = match socket.send_one(&scratch.gathered[..gathered]) {
+        let taken = match socket.send_one(gathered) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             result => result?,
         };
         budget.sent_bytes += taken as u64;
         budget.counters.sent_bytes.add(taken as u64);
         self.consume(taken, budget);
-        Ok(Some(taken == gathered))
+        Ok(Some(taken == gathered.len()))
     }
 
-    /// Copies into `scratch`, and returns the length. Stops at a slice that is cold or
+    /// Copies the first parts, and returns the copy. Stops at a slice that is cold or
     /// unreadable, which the `sendfile` path then handles.
-    fn gather(&self, scratch: &mut Scratch, budget: &SendBudget<'_>) -> usize {
+    fn gather<'a>(&self, gathered: &'a mut Gathered, budget: &SendBudget<'_>) -> &'a [u8] {
         if budget.file_bytes == 0 {
-            return 0;
+            return &[];
         }
         let (mut count, mut total, mut file_bytes) = (0, 0, 0);
         for part in self.parts.iter().take(PARTS_MAX) {
             let length = length_of(part);
             let from_file = if matches!(part, Pending::File { .. }) { length } else { 0 };
-            if length > PART_BYTES_MAX.min(GATHERED_BYTES_MAX - total)
+            if length > PART_BYTES_MAX.min(SENT_BYTES_MAX - total)
                 || file_bytes + from_file > budget.file_bytes
             {
                 break;
@@ -66,35 +65,23 @@ impl SendQueue {
             (count, total, file_bytes) = (count + 1, total + length, file_bytes + from_file);
         }
         if file_bytes == 0 {
-            return 0;
+            return &[];
         }
-        let (Scratch { gathered, layout, .. }, mut end) = (scratch, 0);
-        for (index, part) in self.parts.iter().take(count).enumerate() {
-            let (bytes, source) = match part {
-                Pending::Bytes(bytes) => (&bytes[..], None),
+        gathered.restart();
+        for part in self.parts.iter().take(count) {
+            match part {
+                Pending::Bytes(bytes) => gathered.push(bytes),
                 Pending::File { file, position, .. } => {
-                    let Ok(Ok(file)) = file.handle(budget.now) else { break };
-                    (&[][..], Some((file, *position)))
+                    let (Ok(Ok(file)), length) = (file.handle(budget.now), length_of(part)) else {
+                        break;
+                    };
+                    if gathered.push_slice(&file, *position, length).ok() != Some(length) {
+                        break;
+                    }
                 }
-            };
-            let (part, start) = (GatheredPart { length: length_of(part), source }, end);
-            end += part.length;
-            if layout.get(index).is_some_and(|previous| previous.key() == part.key()) {
-                gathered[start..][..bytes.len()].copy_from_slice(bytes);
-                continue;
             }
-            layout.truncate(index);
-            gathered.truncate(start);
-            gathered.reserve(GATHERED_BYTES_MAX - start);
-            gathered.extend_from_slice(bytes);
-            if let Some((file, position)) = &part.source
-                && file.read_cached(gathered, *position, part.length).ok() != Some(part.length)
-            {
-                return gathered.len();
-            }
-            layout.push(part);
         }
-        end
+        gathered.take()
     }
 
     fn consume(&mut self, mut bytes: usize, budget: &mut SendBudget<'_>) {
@@ -139,7 +126,7 @@ mod tests {
         });
         // A file system without `RWF_NOWAIT` leaves every slice to `sendfile`.
         let can_copy = files[0].read_cached(&mut BytesMut::with_capacity(1), 0, 1).is_ok();
-        let (mut scratch, counters) = (Scratch::default(), &Counters::default());
+        let (mut gathered, counters) = (Gathered::default(), &Counters::default());
         let budget =
             SendBudget { file_bytes: 100, sent_bytes: 0, counters, now: io_api::Instant::ZERO };
         // Capital letters are those of the last send.
@@ -160,10 +147,9 @@ mod tests {
             queue.push(Pending::Bytes(header.into()));
             queue.push(Pending::File { file, position, left });
             queue.push(Pending::Bytes(header.into()));
-            let length = queue.gather(&mut scratch, &budget);
             let expected = if can_copy { expected } else { header };
-            assert_eq!(&scratch.gathered[..length], expected.as_bytes());
-            scratch.gathered.make_ascii_uppercase();
+            assert_eq!(queue.gather(&mut gathered, &budget), expected.as_bytes());
+            gathered.make_uppercase();
         }
     }
 }
