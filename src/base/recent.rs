@@ -21,13 +21,8 @@ pub struct RecentMap<K, V> {
 pub struct Bookmark<K> {
     /// The key.
     pub key: K,
-    index: usize,
-}
-
-impl<K> From<K> for Bookmark<K> {
-    fn from(key: K) -> Self {
-        Self { key, index: 0 }
-    }
+    /// Where it was last found.
+    pub index: u32,
 }
 
 impl<K, V> Default for RecentMap<K, V> {
@@ -66,13 +61,13 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     /// A bookmark for a key, which need not be in the map.
     #[inline(always)]
     pub fn bookmark(&self, key: K) -> Bookmark<K> {
-        Bookmark { key, index: self.hints.guess(&key) }
+        Bookmark { key, index: self.find(&key) as u32 }
     }
 
     /// The value of a bookmark's key.
     #[inline(always)]
     pub fn marked(&self, mark: &Bookmark<K>) -> Option<&V> {
-        match self.entries.get(mark.index) {
+        match self.entries.get(mark.index as usize) {
             Some((key, value)) if *key == mark.key => Some(value),
             _ => self.entries.get(self.look_up(mark.key)).map(|(_, value)| value),
         }
@@ -81,11 +76,13 @@ impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {
     /// The value of a bookmark's key. It corrects the bookmark's index.
     #[inline(always)]
     pub fn marked_mut(&mut self, mark: &mut Bookmark<K>) -> Option<&mut V> {
-        if self.entries.get(mark.index).is_some_and(|(key, _)| *key == mark.key) {
-            return Some(&mut self.entries[mark.index].1);
+        let guess = mark.index as usize;
+        if self.entries.get(guess).is_some_and(|(key, _)| *key == mark.key) {
+            return Some(&mut self.entries[guess].1);
         }
-        mark.index = self.look_up(mark.key);
-        self.entries.get_mut(mark.index).map(|(_, value)| value)
+        let index = self.look_up(mark.key);
+        mark.index = index as u32;
+        self.entries.get_mut(index).map(|(_, value)| value)
     }
 
     /// The index of a key for [`Self::at`]. A removal changes it.
@@ -224,7 +221,7 @@ mod tests {
         assert_eq!((map.marked(&removed), map.marked(&moved)), (None, Some(&20)));
         assert_eq!(map.marked_mut(&mut removed), None);
         assert_eq!(map.marked_mut(&mut moved), Some(&mut 20));
-        assert_eq!(Some(moved.index), map.index_of(&2));
+        assert_eq!(Some(moved.index as usize), map.index_of(&2));
     }
 
     #[test]

@@ -1,16 +1,28 @@
 //! Empty vectors that keep their allocation for the next request.
 
+use std::collections::VecDeque;
+
 const SPARES_MAX: usize = 64;
-/// A larger vector is freed. A small request may get any spare, and is not charged for its size.
+/// A small request may get any spare up to this size, and is not charged for it.
 const SPARE_BYTES_MAX: usize = 2 << 10;
+
+/// The limits of the larger vectors, which only [`Spares::take_for`] returns.
+const LARGE_SPARES_MAX: usize = 4;
+const LARGE_SPARE_BYTES_MAX: usize = 32 << 10;
+/// A large spare has at most this many times the requested capacity.
+const EXCESS_MAX: usize = 4;
 
 /// A bounded pool of vectors. One may be recycled into another pool than it came from, or never.
 #[derive(Debug)]
-pub struct Spares<T>(Vec<Vec<T>>);
+pub struct Spares<T> {
+    small: Vec<Vec<T>>,
+    /// Oldest first. `None` until a large vector is requested.
+    large: Option<Vec<Vec<T>>>,
+}
 
 impl<T> Default for Spares<T> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self { small: Vec::new(), large: None }
     }
 }
 
@@ -18,16 +30,57 @@ impl<T> Spares<T> {
     /// An empty vector.
     #[inline]
     pub fn take(&mut self) -> Vec<T> {
-        self.0.pop().unwrap_or_default()
+        self.small.pop().unwrap_or_default()
+    }
+
+    /// An empty vector with room for `count` items. The allocator would return memory that has left
+    /// the processor's cache.
+    #[inline]
+    pub fn take_for(&mut self, count: usize) -> Vec<T> {
+        let is_small = count <= SPARE_BYTES_MAX / size_of::<T>();
+        let mut list = if is_small { self.take() } else { self.take_large(count) };
+        list.reserve_exact(count);
+        list
     }
 
     /// Drops the items, and keeps the vector if there is room.
     #[inline]
     pub fn recycle(&mut self, mut list: Vec<T>) {
-        if list.capacity() > 0 && is_small(&list) && self.0.len() < SPARES_MAX {
+        if !is_small(&list) {
+            self.recycle_large(list);
+        } else if list.capacity() > 0 && self.small.len() < SPARES_MAX {
             list.clear();
-            self.0.push(list);
+            self.small.push(list);
         }
+    }
+
+    #[inline(never)]
+    fn take_large(&mut self, count: usize) -> Vec<T> {
+        let (large, wanted) = (self.large.get_or_insert_default(), count..=EXCESS_MAX * count);
+        let newest = large.iter().rposition(|list| wanted.contains(&list.capacity()));
+        newest.map(|index| large.remove(index)).unwrap_or_default()
+    }
+
+    #[inline(never)]
+    fn recycle_large(&mut self, mut list: Vec<T>) {
+        if let Some(large) = &mut self.large
+            && list.capacity() <= LARGE_SPARE_BYTES_MAX / size_of::<T>()
+        {
+            if large.len() == LARGE_SPARES_MAX {
+                large.remove(0);
+            }
+            list.clear();
+            large.push(list);
+        }
+    }
+}
+
+/// Lets an empty queue continue at the start of its allocation. A queue that rarely has more than
+/// one item then keeps using the same cache line.
+#[inline(always)]
+pub fn rewind<T>(queue: &mut VecDeque<T>) {
+    if queue.is_empty() {
+        queue.clear();
     }
 }
 
@@ -57,6 +110,23 @@ mod tests {
             assert_eq!((spare.len(), spare.capacity()), (0, SPARE_BYTES_MAX));
         }
         assert_eq!(spares.take().capacity(), 0);
+    }
+
+    #[test]
+    fn a_large_vector_is_reused_only_for_a_similar_size() {
+        let size = LARGE_SPARE_BYTES_MAX;
+        let least = size / EXCESS_MAX;
+        for (first, second, capacity) in
+            [(size, least, size), (size, least - 1, least - 1), (size + 1, size, size)]
+        {
+            let mut spares = Spares::<u8>::default();
+            let lists = [first; LARGE_SPARES_MAX + 1].map(|count| spares.take_for(count));
+            lists.into_iter().for_each(|list| spares.recycle(list));
+            for _ in 0..LARGE_SPARES_MAX {
+                assert_eq!(spares.take_for(second).capacity(), capacity);
+            }
+            assert_eq!(spares.take_for(second).capacity(), second);
+        }
     }
 
     #[test]

@@ -12,6 +12,8 @@ const COPYING_FRAME_BYTES_MAX: usize = 256 << 10;
 const COPIED_FRAME_BYTES_MAX: usize = 2 << 10;
 /// A larger buffer leaves with its frame.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// So many larger frames, of up to [`KEPT_BYTES_MAX`], can use an allocation that is lent to them.
+const LENT_MAX: usize = 4;
 
 /// Appends several big-endian integers with one check of the buffer's capacity.
 macro_rules! put {
@@ -34,6 +36,11 @@ pub struct Encoder {
     buffer: Vec<u8>,
     /// The reused buffer, while a frame has its own.
     set_aside: Option<Vec<u8>>,
+    /// Earlier frames, whose allocations are reused once they are sent, because these are still in
+    /// the processor's cache. Only these frames can hold more memory than their size.
+    lent: [Option<Bytes>; LENT_MAX],
+    /// Where in `lent` the current frame belongs.
+    lent_index: Option<usize>,
     /// Records that are not copied, each with its position in the buffer.
     apart: Vec<(usize, Part)>,
     apart_bytes: usize,
@@ -47,8 +54,17 @@ impl Encoder {
     pub(crate) fn expect(&mut self, field_bytes: usize, record_bytes: usize) {
         let bytes = field_bytes + record_bytes.min(COPYING_FRAME_BYTES_MAX + COPIED_PART_BYTES_MAX);
         if bytes > COPIED_FRAME_BYTES_MAX {
-            self.set_aside = Some(std::mem::replace(&mut self.buffer, Vec::with_capacity(bytes)));
+            self.use_own_buffer(bytes);
         }
+    }
+
+    fn use_own_buffer(&mut self, bytes: usize) {
+        let is_free = |frame: &Option<Bytes>| frame.as_ref().is_none_or(Bytes::is_unique);
+        self.lent_index = self.lent.iter().position(is_free).filter(|_| bytes <= KEPT_BYTES_MAX);
+        let sent = self.lent_index.and_then(|index| self.lent.get_mut(index)?.take());
+        let buffer = sent.map(Vec::from).filter(|it| it.capacity() >= bytes);
+        let buffer = buffer.unwrap_or_else(|| Vec::with_capacity(bytes));
+        self.set_aside = Some(std::mem::replace(&mut self.buffer, buffer));
     }
 
     /// Whether these records are small enough to be copied into a frame.
@@ -142,7 +158,12 @@ impl Encoder {
         };
         *self.buffer.first_chunk_mut()? = length.to_be_bytes();
         if let Some(reused) = self.set_aside.take() {
-            return Some(std::mem::replace(&mut self.buffer, reused).into());
+            let index = self.lent_index.filter(|_| self.buffer.capacity() <= KEPT_BYTES_MAX);
+            let frame = Bytes::from(std::mem::replace(&mut self.buffer, reused));
+            if let Some(lent) = index.and_then(|index| self.lent.get_mut(index)) {
+                *lent = Some(frame.clone());
+            }
+            return Some(frame);
         }
         Some(Bytes::from(match self.buffer.capacity() {
             ..=KEPT_BYTES_MAX => Box::from(self.buffer.as_slice()),
@@ -174,5 +195,31 @@ impl Encoder {
             taken = position;
         }
         base::reset(&mut self.apart);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frame(encoder: &mut Encoder, byte: u8, length: usize) -> Bytes {
+        encoder.expect(length, 0);
+        encoder.start(true);
+        encoder.raw(&vec![byte; length]);
+        encoder.finish().unwrap()
+    }
+
+    #[test]
+    fn a_frame_reuses_only_the_memory_of_one_that_is_sent() {
+        let mut encoder = Encoder::default();
+        let held = Vec::from_iter((0..=LENT_MAX as u8).map(|it| frame(&mut encoder, it, 9_000)));
+        for (byte, frame) in (0..).zip(&held) {
+            assert!(frame.ends_with(&[byte; 8_996]));
+            assert_eq!(frame.is_unique(), usize::from(byte) == LENT_MAX);
+        }
+        drop(held);
+        let next = frame(&mut encoder, 7, 3_000);
+        drop(encoder);
+        assert_eq!((next.len(), Vec::from(next).capacity()), (3_000, 9_000));
     }
 }

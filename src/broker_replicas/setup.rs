@@ -66,4 +66,12 @@ impl Setup {
     pub fn is_primary(&self) -> bool {
         self.shard == Self::PRIMARY
     }
+
+    /// For how long a partition need not learn that a follower repeats its Fetch: a hundredth of
+    /// `replica.lag.time.max.ms`.
+    #[inline]
+    pub fn repeated_fetch_interval(&self) -> Duration {
+        let lag_ms = u64::try_from(self.config.simple.replica_lag_time_max_ms).unwrap_or(0);
+        Duration::from_micros(lag_ms.saturating_mul(10))
+    }
 }

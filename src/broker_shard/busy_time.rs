@@ -7,6 +7,7 @@
 //! because of them.
 
 use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use base::{Duration, Instant, Token};
 use broker_replicas::replicas::ReplicaManager;
@@ -81,7 +82,7 @@ impl BusyTime {
         foreign_work: u64,
     ) -> BusyReport {
         let busy = self.due.take().expect("a period has ended");
-        let mut partitions: Vec<(Token, u64)> = replicas.take_work().collect();
+        let partitions: Vec<(Token, u64)> = replicas.take_work().collect();
         let sum = |is_local| {
             connections
                 .iter()
@@ -95,9 +96,13 @@ impl BusyTime {
         let (per_work, busy) = (busy / total, busy * (1.0 - self.foreign_share));
         // A connection whose traffic is for this shard follows its partition.
         let per_partition_work = per_work * (own + sum(true)) / own.max(1.0);
-        partitions.sort_unstable_by_key(|(token, work)| (Reverse(*work), *token));
-        let loads =
-            || partitions.iter().map(|(token, work)| (*token, *work as f32 * per_partition_work));
+        // Only the first few are needed, so they are not sorted.
+        let ranked = BinaryHeap::from_iter(partitions.iter().map(|it| (it.1, Reverse(it.0))));
+        let loads = || {
+            let mut rest = ranked.clone();
+            let descending = std::iter::from_fn(move || rest.pop());
+            descending.map(|(work, token)| (token.0, work as f32 * per_partition_work))
+        };
         let log = |token| &replicas.logs()[token];
         let hottest = loads().take(if self.was_busy { LISTED_MAX } else { 0 });
         let hottest =

@@ -19,6 +19,7 @@ use base::{Instant, Random, Token};
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
 use broker_replicas::inter_broker::InterBrokerClient;
+use broker_replicas::logs::PositionScan;
 use broker_replicas::repair::Repairs;
 use broker_replicas::replicas::ReplicaManager;
 use broker_replicas::replication::{
@@ -79,6 +80,7 @@ pub(super) struct Router {
     assignments: DirectoryAssignments,
     log_dirs: LogDirs,
     log_dir_manager: LogDirManager,
+    position_scan: PositionScan,
     busy_time: BusyTime,
     pub(super) checks: health::Checks,
     balancer: ShardBalancer,
@@ -124,6 +126,7 @@ impl Router {
             assignments: DirectoryAssignments::default(),
             log_dirs: LogDirs::new(setup),
             log_dir_manager: LogDirManager::new(setup, random.fork("strays")),
+            position_scan: PositionScan::default(),
             busy_time: BusyTime::default(),
             checks: health::Checks::default(),
             balancer: ShardBalancer::new(if setup.is_primary() { setup.data_shards } else { 0 }),
@@ -403,6 +406,7 @@ impl Router {
         self.persister.on_time(cx);
         self.dead_letters.on_time(cx);
         self.acceptor.on_time(cx);
+        self.continue_position_scan(cx);
         let events = self.log_dir_manager.on_time(cx);
         self.route_log_dir_events(cx, events);
         let retries = self.alter_partition.due_retries(cx.now.mono);
@@ -471,6 +475,7 @@ impl Router {
             self.repairs.next_timer().filter(|_| self.lifecycle.is_active()),
             self.resignations.next_timer().filter(|_| self.may_resign()),
             self.log_dir_manager.next_timer(),
+            self.position_scan.next_timer(),
             self.acceptor.next_timer(),
             self.mover.next_timer(),
             self.scheduler.next_timer(),

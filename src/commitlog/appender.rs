@@ -185,7 +185,7 @@ impl Appender {
         let write = if fits {
             self.queued.back_mut().expect("a write is queued")
         } else {
-            let (parts, start) = (Vec::with_capacity(4), segments.savepoint());
+            let (parts, start) = (Vec::with_capacity(2), segments.savepoint());
             self.queued.push_back_mut(Write { start, first_offset, next_offset, bytes: 0, parts })
         };
         if bytes as usize <= TAIL_BATCH_BYTES_MAX.count(segments.tuning())
@@ -220,7 +220,10 @@ impl Appender {
         out: &mut LogEffects,
     ) {
         let Some(write) = self.queued.front_mut() else { return };
-        let index = segments.index_from(write.start.segment);
+        let index = match write.start.segment == segments.active().base {
+            true => segments.len() - 1,
+            false => segments.index_from(write.start.segment),
+        };
         let (file, position) = (segments.log_of(&segments[index]), u64::from(write.start.position));
         debug_assert!(
             write.start.position == segments.written_bytes(index),
@@ -252,6 +255,7 @@ impl Appender {
     #[inline(always)]
     pub(crate) fn on_written(&mut self, segments: &mut Segments) -> Option<Offset> {
         let Write { start, next_offset, bytes, .. } = self.take_in_flight()?;
+        base::rewind(&mut self.queued);
         segments.set_written(next_offset, start.segment, start.position + bytes);
         self.unwritten_bytes -= bytes as usize;
         debug_assert!(

@@ -28,9 +28,10 @@ impl BadFile {
 /// Writes `recovery-point-offset-checkpoint` and its kind (`OffsetCheckpointFile`).
 pub fn format_offsets(entries: &[(TopicPartition, Offset)]) -> String {
     let mut text = format!("{CHECKPOINT_VERSION}\n{}\n", entries.len());
-    for (partition, offset) in entries {
-        writeln!(text, "{} {} {offset}", partition.topic, partition.partition)
-            .expect("writing to a string cannot fail");
+    let (mut indexes, mut offsets) = (itoa::Buffer::new(), itoa::Buffer::new());
+    for (TopicPartition { topic, partition }, offset) in entries {
+        // A node can have 100,000 entries, and `writeln!` takes several times as long.
+        text.extend([topic, " ", indexes.format(partition.0), " ", offsets.format(offset.0), "\n"]);
     }
     text
 }

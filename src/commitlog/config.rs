@@ -7,17 +7,18 @@ use io_api::Tuning;
 
 /// The effective topic configs of a log.
 #[derive(Clone, Debug, PartialEq)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub struct LogConfig {
     /// `segment.bytes`: the size limit of a segment.
     pub segment_bytes: u32,
-    /// `segment.ms`: the largest timestamp span of a segment.
-    pub segment_ms: i64,
-    /// `segment.jitter.ms`. Each segment rolls earlier by a random part of it.
-    pub segment_jitter_ms: i64,
     /// `segment.index.bytes`: the size limit of each index file.
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: the log bytes between two index entries.
     pub index_interval_bytes: u32,
+    /// `segment.ms`: the largest timestamp span of a segment.
+    pub segment_ms: i64,
+    /// `segment.jitter.ms`. Each segment rolls earlier by a random part of it.
+    pub segment_jitter_ms: i64,
     /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
     pub file_delete_delay: Duration,
     /// Whether records are promised to survive a power loss.

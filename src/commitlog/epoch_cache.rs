@@ -152,6 +152,11 @@ impl EpochCache {
         !self.is_dirty && !self.is_in_flight()
     }
 
+    /// Whether an append in the latest epoch changes nothing here, and no write is due.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.awaits_record && !self.is_dirty
+    }
+
     pub(crate) fn needs_write(&self) -> bool {
         self.is_dirty && !self.is_in_flight()
     }

@@ -74,7 +74,7 @@ pub use journal::{
 pub use lifecycle::LogState;
 pub use log::{
     AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, EndRead, Log,
-    NextSegment, OffsetOutOfRange, ReplicaCopy,
+    NextSegment, OffsetOutOfRange, ReplicaCopy, SteadyLog,
 };
 pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,

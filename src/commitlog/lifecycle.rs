@@ -49,6 +49,7 @@ pub enum LogState {
 }
 
 #[derive(Debug)]
+#[repr(C)] // `reported` shares a cache line with the next field of the log.
 pub(crate) struct Lifecycle {
     state: State,
     /// Derived from `state` at each transition, because every request reads it.

@@ -17,6 +17,7 @@ mod operations;
 mod read;
 mod repair;
 mod set_aside;
+mod steady;
 mod tiering;
 
 use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};
@@ -55,6 +56,7 @@ use maintenance::Pacing;
 pub use read::EndRead;
 pub use repair::ReplicaCopy;
 use set_aside::Committed;
+pub use steady::SteadyLog;
 pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
@@ -66,36 +68,45 @@ pub enum Durability {
     Synced(Offset),
 }
 
+impl Durability {
+    /// Whether it takes a sync.
+    #[inline]
+    pub fn is_synced(self) -> bool {
+        matches!(self, Self::Synced(_))
+    }
+}
+
 /// One partition's log.
 ///
 /// The owner performs the effects that the log appends to `out`, and returns every outcome through
 /// [`Log::on_file`]. [`Log::flush_turn`] turns the appends of one turn into one write.
 #[derive(Debug)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub struct Log {
-    topic_id: TopicId,
+    write_back: WriteBack,
+    eviction: Eviction,
+    expiry: ExpiryGuard,
+    cache_allowance: CacheAllowance,
+    tail: Tail,
+    appender: Appender,
+    segments: Segments,
     config: LogConfig,
     lifecycle: Lifecycle,
-    segments: Segments,
-    appender: Appender,
+    producers: Producers,
+    topic_id: TopicId,
     syncer: Syncer,
     sealer: Sealer,
-    write_back: WriteBack,
     epochs: EpochCache,
-    producers: Producers,
     aborted: Aborted,
     aborted_writer: AbortedWriter,
     index_writer: IndexWriter,
     checkpoints: CheckpointWriter,
-    tail: Tail,
-    cache_allowance: CacheAllowance,
     searcher: Searcher,
     cleaner: Cleaner,
     integrity: Integrity,
     damage_record: DamageRecord,
     deleter: SegmentDeleter,
     pacing: Pacing,
-    expiry: ExpiryGuard,
-    eviction: Eviction,
     uploads: UploadLoader,
     highest_remote: Option<Offset>,
     /// The last copied offset, once the log start has passed every copy.

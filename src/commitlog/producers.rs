@@ -55,9 +55,13 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(crate) struct Producers {
     /// It includes every producer with an open transaction.
     active: Map<ProducerId, Entry>,
+    /// The changes of the unwritten batches, in order.
+    unwritten: VecDeque<Change>,
+    inherited: InheritedBatches,
     /// No producer is in both.
     idle: IdleProducers,
     /// The new producers since some were last made idle.
@@ -66,9 +70,6 @@ pub(crate) struct Producers {
     /// How many producers have written more than markers.
     writers: usize,
     transactions: Transactions,
-    inherited: InheritedBatches,
-    /// The changes of the unwritten batches, in order.
-    unwritten: VecDeque<Change>,
     /// The offset of the newest snapshot.
     snapshot_end: Offset,
 }
@@ -269,6 +270,11 @@ impl Producers {
         }
     }
 
+    /// Whether any transaction is open, or may have an unreplicated marker.
+    pub(crate) fn has_transactions(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
     /// Whether a transaction that began below `offset` is open.
     pub(crate) fn has_open_below(&self, offset: Offset) -> bool {
         self.active.values().filter_map(Entry::transaction_start).any(|start| start < offset)
@@ -313,6 +319,7 @@ impl Producers {
     #[inline(always)]
     pub(crate) fn written(&mut self, end: Offset) {
         while self.unwritten.pop_front_if(|change| change.next <= end).is_some() {}
+        base::rewind(&mut self.unwritten);
     }
 
     /// Reverts the changes of all unwritten batches.

@@ -83,6 +83,13 @@ impl Syncer {
         self.in_flight.is_some() || self.link.as_ref().is_some_and(|link| link.is_in_flight())
     }
 
+    /// Whether a write leads to no sync and no journal entry.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.requested.max(self.group_requested) <= self.active_synced
+            && !self.is_forced
+            && self.link.is_none()
+    }
+
     pub(crate) fn is_requested_beyond(&self, offset: Offset) -> bool {
         self.requested > offset.max(self.flushed_end) || self.group_requested > offset
     }

@@ -19,6 +19,8 @@ pub(crate) const TAIL_BATCH_BYTES_MAX: Tunable = Tunable::new("cached batch", 30
 const BLOCK_BYTES_MAX: usize = 2 << 10;
 /// A larger batch has its own allocation. This bounds the unused rest of a block.
 const SHARED_BATCH_BYTES_MAX: usize = 256;
+/// A search compares this many of the newest batches one by one.
+const SCANNED_MAX: usize = 4;
 
 #[derive(Debug)]
 struct Entry {
@@ -131,8 +133,31 @@ impl Tail {
         (entry.next == up_to).then_some(&entry.bytes)
     }
 
+    /// The cached batches that cover exactly `offset..up_to` and their size, if they fit the limit.
+    pub(crate) fn all_batches(
+        &self,
+        offset: Offset,
+        up_to: Offset,
+        bytes_max: u32,
+    ) -> Option<(Vec<Part>, u32)> {
+        let end = match self.entries.back()?.next == up_to {
+            true => self.entries.len(),
+            false => self.index_of(up_to)?,
+        };
+        let entries = self.entries.range(self.index_of(offset)?..end);
+        let bytes = entries.clone().map(|it| it.bytes.len() as u32).sum();
+        let parts = entries.map(|it| Part::Bytes(it.bytes.clone()));
+        (bytes <= bytes_max).then(|| (parts.collect(), bytes))
+    }
+
+    /// Most readers want one of the newest batches. A binary search would visit older entries,
+    /// which have left the processor's cache.
     fn index_of(&self, base: Offset) -> Option<usize> {
-        self.entries.binary_search_by_key(&base, |entry| entry.base).ok()
+        let mut newest = self.entries.iter().enumerate().rev().take(SCANNED_MAX);
+        match newest.find(|(_, entry)| entry.base <= base) {
+            Some((index, entry)) => (entry.base == base).then_some(index),
+            None => self.entries.binary_search_by_key(&base, |entry| entry.base).ok(),
+        }
     }
 
     /// Drops the batches that start below `start`, after compaction has changed them.

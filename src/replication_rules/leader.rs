@@ -163,7 +163,7 @@ pub struct Leader {
     partition_epoch: i32,
     epoch_start: Offset,
     isr: Vec<NodeId>,
-    pending: Option<PendingChange>,
+    pending: Option<Box<PendingChange>>,
     followers: Followers,
     last_mover: NodeId,
     /// `replica.lag.time.max.ms`.
@@ -365,12 +365,12 @@ impl Leader {
 
     /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
     /// it is recorded, the whole ISR has reached its offset, and no change is pending.
+    #[inline]
     pub fn is_fetch_redundant(&self, fetch: FollowerFetch) -> bool {
-        let is_at_offset = |node| self.followers.get(node).is_none_or(|it| it.end == fetch.offset);
         self.pending.is_none()
-            && self.isr.contains(&fetch.node)
-            && self.isr.iter().all(is_at_offset)
             && self.followers.get(&fetch.node).is_some_and(|it| it.reached_end_with(fetch))
+            && self.is_in_isr(fetch.node)
+            && self.followers.iter().all(|(id, it)| it.end == fetch.offset || !self.is_in_isr(*id))
     }
 
     /// Records afterwards that a follower kept repeating a Fetch at the log end until `last_at`.
@@ -446,7 +446,7 @@ impl Leader {
     pub fn is_in_maximal_isr(&self, node: NodeId) -> bool {
         let is_proposed =
             |it: &PendingChange| it.change.isr.iter().any(|(member, _)| *member == node);
-        self.is_in_isr(node) || self.pending.as_ref().is_some_and(is_proposed)
+        self.is_in_isr(node) || self.pending.as_deref().is_some_and(is_proposed)
     }
 
     /// The lowest log start offset in the maximal ISR; −1 until each member has reported one.
@@ -544,7 +544,7 @@ impl Leader {
             partition_epoch: self.partition_epoch,
             isr: isr.iter().map(|node| (*node, epoch(node))).collect(),
         };
-        self.pending = Some(PendingChange { change: change.clone(), is_sent: true });
+        self.pending = Some(Box::new(PendingChange { change: change.clone(), is_sent: true }));
         change
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{CompactSort, Duration, NodeId, SortedMap};
+use base::{Duration, NodeId, SortedMap};
 use io_api::DiskStall;
 use protocol::deposition::Deposition;
 use protocol::health::AckTime;
@@ -77,8 +77,9 @@ impl ShardHealth {
     }
 }
 
-/// The order of the samples must begin with `key`.
-fn medians<T: Copy + Ord, K: Eq>(samples: &mut [T], key: impl Fn(&T) -> K) -> Vec<T> {
-    samples.compact_sort();
-    samples.chunk_by(|a, b| key(a) == key(b)).map(|it| it[it.len() / 2]).collect()
+fn medians<T: Copy + Ord, K: Ord>(samples: &mut [T], key: impl Fn(&T) -> K) -> Vec<T> {
+    // There are few keys, so this takes linear time.
+    samples.sort_unstable_by_key(&key);
+    let groups = samples.chunk_by_mut(|a, b| key(a) == key(b));
+    groups.map(|it| *it.select_nth_unstable(it.len() / 2).1).collect()
 }

@@ -5,13 +5,21 @@
 //! report consumes nothing, so the home shard may drop it. Replies and updates share one lane, so
 //! the latest report of an owner replaces its earlier ones.
 
-use base::{Instant, Offset};
+use base::{Bookmark, Instant, Offset};
 
 use crate::partition::{FetchMode, FetchPartition, Fetched, ReadCause};
 
-/// Identifies a partition within its session. It is never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionSlot(pub u64);
+/// Identifies a partition within its session. Each shard returns the other's index to it, so that
+/// neither has to hash the id. A wrong index costs only time.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionSlot {
+    /// It is never reused.
+    pub id: u64,
+    /// Where the home shard has last found the partition.
+    pub home_index: u32,
+    /// Where the owner has last found it.
+    pub owner_index: u32,
+}
 
 /// Creates or updates a subscription, and requests a [`SessionReport`].
 ///
@@ -43,7 +51,7 @@ pub struct SessionFetch {
 pub struct SessionPartition {
     /// The client's position.
     pub part: FetchPartition,
-    /// Partitions are served in ascending order of rank.
+    /// If a response cannot hold all records, partitions are served in ascending order of rank.
     pub rank: u64,
     /// The offsets that the client has, if any.
     pub known: Option<SentOffsets>,
@@ -63,10 +71,29 @@ pub struct SentOffsets {
 pub struct SessionReport {
     /// The session id.
     pub session: i32,
-    /// The partitions that have records, an error or new offsets.
+    /// The partitions that have records, an error or new offsets, in any order.
     pub partitions: Vec<(SessionSlot, Fetched)>,
     /// Whether later requests may skip this owner. It sends one update when that ends.
     pub is_quiet: bool,
+}
+
+impl SessionSlot {
+    /// A slot whose indexes are not known.
+    pub fn new(id: u64) -> Self {
+        Self { id, home_index: 0, owner_index: 0 }
+    }
+
+    /// The partition among the entries of the session.
+    #[inline(always)]
+    pub fn on_home(self) -> Bookmark<u64> {
+        Bookmark { key: self.id, index: self.home_index }
+    }
+
+    /// The partition among the entries of the subscription.
+    #[inline(always)]
+    pub fn on_owner(self) -> Bookmark<u64> {
+        Bookmark { key: self.id, index: self.owner_index }
+    }
 }
 
 impl Fetched {

@@ -104,12 +104,14 @@ pub struct LogSet {
 impl Index<Token> for LogSet {
     type Output = ManagedLog;
 
+    #[inline]
     fn index(&self, token: Token) -> &ManagedLog {
         self.logs.get(token).expect("a log in use exists")
     }
 }
 
 impl IndexMut<Token> for LogSet {
+    #[inline]
     fn index_mut(&mut self, token: Token) -> &mut ManagedLog {
         self.logs.get_mut(token).expect("a log in use exists")
     }
@@ -218,6 +220,15 @@ impl LogSet {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &ManagedLog)> {
         self.logs.iter().map(|(token, log)| (token, &**log))
+    }
+
+    /// The number of places for logs, used or not. A scan that spans turns continues by these.
+    pub(super) fn slot_count(&self) -> usize {
+        self.logs.slot_count()
+    }
+
+    pub(super) fn at(&self, slot: usize) -> Option<(Token, &ManagedLog)> {
+        self.logs.at(slot).map(|(token, log)| (token, &**log))
     }
 
     pub(super) fn current(&self) -> impl Iterator<Item = Token> {
@@ -394,7 +405,7 @@ impl LogSet {
         self.schedule_flush(token);
     }
 
-    /// See [`Log::try_complete_write`].
+    /// See [`commitlog::SteadyLog::try_complete_write`].
     #[inline(always)]
     pub(super) fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
         let Some(log) = self.logs.get_mut(token) else { return false };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, Now, Offset};
 use commitlog::{
     Case, Cases, CheckReason, Checkpoints, Durability, Log, LogEffects, LogState, RestartPoint,
-    SetAsideFiles,
+    SetAsideFiles, SteadyLog,
 };
 use protocol::replica_logs::Integrity;
 use shard_messages::{DiskSpace, LogPosition, PartitionKey, Registration};
@@ -56,22 +56,23 @@ pub(super) struct AckLimit {
 
 /// A current log, a future replica, or a log that is being deleted (`UnifiedLog`).
 #[derive(Debug)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub struct ManagedLog {
-    log: Log,
     key: PartitionKey,
     directory: u16,
-    registration: Registration,
+    is_paused: bool,
     config: Arc<PartitionConfig>,
-    /// `None` once the log has opened.
-    stored: Option<StoredLog>,
-    integrity: Integrity,
     high_watermark: Offset,
     last_stable_offset: Offset,
     flush: FlushState,
     ack_limit: Option<AckLimit>,
-    is_paused: bool,
+    truncation: Option<Box<CheckpointLimits>>,
+    log: SteadyLog,
+    registration: Registration,
+    /// `None` once the log has opened.
+    stored: Option<StoredLog>,
+    integrity: Integrity,
     is_overdue: bool,
-    truncation: Option<CheckpointLimits>,
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
     stale_checkpoint: Offset,
@@ -116,15 +117,15 @@ struct FlushState {
 }
 
 impl Deref for ManagedLog {
-    type Target = Log;
+    type Target = SteadyLog;
 
-    fn deref(&self) -> &Log {
+    fn deref(&self) -> &SteadyLog {
         &self.log
     }
 }
 
 impl DerefMut for ManagedLog {
-    fn deref_mut(&mut self) -> &mut Log {
+    fn deref_mut(&mut self) -> &mut SteadyLog {
         &mut self.log
     }
 }
@@ -138,7 +139,7 @@ impl ManagedLog {
         stored: StoredLog,
     ) -> Self {
         Self {
-            log,
+            log: log.into(),
             key,
             directory,
             registration: Registration::default(),
@@ -180,7 +181,8 @@ impl ManagedLog {
     }
 
     pub(super) fn reconfigure(&mut self, config: Arc<PartitionConfig>, is_current: bool) {
-        self.log.set_config(config.for_log(self.partition(), is_current));
+        let log_config = config.for_log(self.partition(), is_current);
+        self.log.set_config(log_config);
         if config.flush_after != self.config.flush_after {
             self.flush.sync_at = None;
         }
@@ -256,7 +258,8 @@ impl ManagedLog {
         let loses_records = !matches!(extent, Extent::Restart(_));
         let committed_end = Some(self.high_watermark.min(self.written_end_offset()))
             .filter(|end| loses_records && *end > offset.max(self.local_log_start_offset()));
-        self.truncation = Some(CheckpointLimits { recovery_point, others: offset, committed_end });
+        self.truncation =
+            Some(Box::new(CheckpointLimits { recovery_point, others: offset, committed_end }));
         let compacted_end = self.first_dirty_offset().unwrap_or_default();
         let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
         let highest = current.into_iter().fold(compacted_end, Offset::max);
@@ -269,7 +272,7 @@ impl ManagedLog {
 
     /// The end of the committed records that the truncation has yet to set aside.
     pub(super) fn committed_end(&self) -> Option<Offset> {
-        self.truncation?.committed_end
+        self.truncation.as_ref()?.committed_end
     }
 
     /// The end of the records from before a crash. The checkpointed high watermark lags, so any of
@@ -371,8 +374,9 @@ impl ManagedLog {
             }
             Some(StoredLog::Absent | StoredLog::Offline) => return None,
         };
-        let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
-        let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
+        let limits = self.truncation.as_deref();
+        let limit = |offset: Offset| limits.map_or(offset, |it| it.others.min(offset));
+        let highest_point = limits.map_or(recovery_point, |it| it.recovery_point);
         // The next start must still know which offsets are lost.
         let high_watermark = high_watermark.max(self.lost_end.unwrap_or_default());
         Some(LogPosition {

@@ -2,6 +2,7 @@
 //! directory offline (`LogDirFailureChannel`).
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::{
@@ -427,6 +428,11 @@ impl LogManager {
 
     /// The offsets to checkpoint. The shard's other logs are withdrawn from the checkpoints.
     pub fn positions(&self) -> Vec<LogPosition> {
+        self.positions_in(0..self.logs.slot_count())
+    }
+
+    /// [`Self::positions`] for the logs in a range of [slots](LogSet::slot_count).
+    pub(super) fn positions_in(&self, slots: Range<usize>) -> Vec<LogPosition> {
         let futures: SortedSet<Token> = self.futures.pairs().map(|(_, future)| future).collect();
         let position = |(token, log): (Token, &ManagedLog)| {
             if self.logs.is_current(token) || futures.contains(&token) {
@@ -435,7 +441,7 @@ impl LogManager {
             log.withdraw();
             None
         };
-        self.logs.iter().filter_map(position).collect()
+        slots.filter_map(|slot| position(self.logs.at(slot)?)).collect()
     }
 
     /// The old and the new owner can both list a log that moves between shards.

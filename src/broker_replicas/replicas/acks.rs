@@ -54,12 +54,14 @@ pub(super) trait AckSink {
 }
 
 #[derive(Debug)]
+#[repr(align(64))] // It fills one cache line.
 pub(super) struct PendingAck {
     pub(super) waiter: Waiter,
     pub(super) base_offset: Offset,
     /// Exclusive.
     pub(super) end_offset: Offset,
-    pub(super) durability: Durability,
+    /// Whether its records must be synced, and not only written.
+    pub(super) needs_sync: bool,
     /// `acks=all`.
     pub(super) needs_all: bool,
     pub(super) log_append_time_ms: i64,
@@ -72,6 +74,16 @@ pub(super) struct PendingAck {
 pub(super) struct Acks {
     storing: VecDeque<PendingAck>,
     replicating: VecDeque<PendingAck>,
+}
+
+impl PendingAck {
+    #[inline(always)]
+    fn durability(&self) -> Durability {
+        match self.needs_sync {
+            true => Durability::Synced(self.end_offset),
+            false => Durability::Written(self.end_offset),
+        }
+    }
 }
 
 impl Acks {
@@ -105,7 +117,7 @@ impl Acks {
     /// What the batch that ends at `end_offset` waits for, if it is not stored yet.
     pub(super) fn durability_of(&self, end_offset: Offset) -> Option<Durability> {
         let index = self.storing.binary_search_by_key(&end_offset, |ack| ack.end_offset).ok()?;
-        Some(self.storing[index].durability)
+        Some(self.storing[index].durability())
     }
 
     /// Visits the unstored appends below `written_end` that no earlier call has visited.
@@ -118,10 +130,12 @@ impl Acks {
     }
 
     pub(super) fn pop_stored(&mut self, is_met: impl Fn(Durability) -> bool) -> Option<PendingAck> {
-        self.storing.pop_front_if(|ack| is_met(ack.durability))
+        base::rewind(&mut self.storing);
+        self.storing.pop_front_if(|ack| is_met(ack.durability()))
     }
 
     pub(super) fn pop_replicated(&mut self, high_watermark: Offset) -> Option<PendingAck> {
+        base::rewind(&mut self.replicating);
         self.replicating.pop_front_if(|ack| ack.end_offset <= high_watermark)
     }
 

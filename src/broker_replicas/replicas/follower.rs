@@ -45,10 +45,11 @@ impl Followers {
         token: Token,
         data: &LeaderData,
     ) -> Result<Option<OutOfRangeAction>, InvalidBatches> {
-        let (start, log_end) = (logs[token].log_start_offset(), logs[token].end_offset());
+        let log = &mut logs[token];
+        let (start, log_end) = (log.log_start_offset(), log.end_offset());
         if let Some(common @ (epoch, end)) = data.diverging {
             let leader = EpochEnd { epoch, end };
-            let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
+            let (epoch, end) = log.end_offset_for_epoch(epoch);
             let offset =
                 replication_rules::truncation_offset(leader, EpochEnd { epoch, end }, log_end);
             let this = Divergence {
@@ -71,7 +72,7 @@ impl Followers {
         // history that an unclean election has discarded. As a leader this replica would spread it.
         // It is out of sync, so it loses nothing by restarting where the leader does.
         let is_unchecked = start == log_end
-            && logs[token].latest_leader_epoch().is_none()
+            && log.latest_leader_epoch().is_none()
             && (self.divergences.get(token).copied().flatten())
                 .is_none_or(|it| it.leader_epoch != partition.leader_epoch());
         if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
@@ -79,7 +80,7 @@ impl Followers {
         }
         *self.leader_starts.get_or_default(token) = data.log_start;
         let spares = &mut self.spare_batches;
-        match append(cx.now, logs, token, partition.leader_epoch(), &data.records, spares) {
+        match append(cx.now, log, partition.leader_epoch(), &data.records, spares) {
             // After DeleteRecords the leader's log can start within a batch. An empty follower
             // restarts at that batch (`Partition.appendRecordsToFollowerOrFutureReplica`). So does
             // one that has diverged below the leader's start, where the epochs no longer tell.
@@ -92,8 +93,13 @@ impl Followers {
             result => result?,
         }
         partition.count_replicated(data.records.len());
-        partition.follow_high_watermark(&mut logs[token], data.high_watermark);
-        self.advance_log_start(cx, logs, token);
+        partition.follow_high_watermark(log, data.high_watermark);
+        if log.end_offset() > log_end {
+            logs.schedule_flush(token);
+        }
+        if data.log_start > start {
+            self.advance_log_start(cx, logs, token);
+        }
         Ok(None)
     }
 
@@ -127,10 +133,14 @@ impl Followers {
         if let Some((epoch, records)) = first
             && partition.is_follower()
             && partition.leader_epoch() == epoch
-            && let Err(error) = append(now, logs, token, epoch, &records, &mut self.spare_batches)
         {
-            let partition = logs[token].partition();
-            tracing::warn!(%partition, %error, "cannot append after truncation, fetching again");
+            match append(now, &mut logs[token], epoch, &records, &mut self.spare_batches) {
+                Ok(()) => logs.schedule_flush(token),
+                Err(error) => tracing::warn!(
+                    partition = %logs[token].partition(), %error,
+                    "cannot append after truncation, fetching again"
+                ),
+            }
         }
     }
 
@@ -263,8 +273,7 @@ pub(super) fn is_blocked(logs: &LogSet, partition: &Partition, token: Token) -> 
 #[inline(always)]
 fn append(
     now: Now,
-    logs: &mut LogSet,
-    token: Token,
+    log: &mut ManagedLog,
     fetch_epoch: LeaderEpoch,
     records: &Bytes,
     spares: &mut Spares<AppendBatch>,
@@ -272,7 +281,6 @@ fn append(
     if records.is_empty() {
         return Ok(());
     }
-    let log = &mut logs[token];
     let end = log.end_offset();
     let has_transaction = if let Ok(Some(batch)) = Batch::read(records)
         && batch.size() == records.len()
@@ -286,7 +294,6 @@ fn append(
     };
     if log.end_offset() > end {
         log.count_appended(end, has_transaction);
-        logs.schedule_flush(token);
     }
     Ok(())
 }

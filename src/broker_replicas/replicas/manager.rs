@@ -408,19 +408,19 @@ impl ReplicaManager {
         {
             return self.subscriptions.block(id, on);
         }
-        if let Some(follower) =
-            self.subscriptions.take_arrival(cx.now.mono, id, &mut self.positions)
-        {
+        let times = (cx.now.mono, cx.setup.repeated_fetch_interval());
+        if let Some(follower) = self.subscriptions.take_arrival(times, id, &mut self.positions) {
             let mut positions = std::mem::take(&mut self.positions);
-            let is_caught_up = self.record_progress(cx, follower, &positions);
+            let is_in_sync = self.record_progress(cx, follower, &positions);
             positions.clear();
             self.positions = positions;
             if self.operations.has_deletions() {
                 // A deletion in an idle partition may wait for a broker that is fenced by now.
                 self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
             }
-            if is_caught_up
-                && !follower.awaits_high_watermark
+            if !is_in_sync {
+                self.subscriptions.record_next_arrival(id);
+            } else if !follower.awaits_high_watermark
                 && self.subscriptions.try_wait(cx, self.storage.logs(), id)
             {
                 return;
@@ -627,13 +627,12 @@ impl ReplicaManager {
             partition.time_write(cx.now.mono, &self.storage.logs()[token]);
         }
         let is_copy = partition.is_follower() && !partition.has_waiters();
-        let is_replicated = partition.is_replicated();
         if partition.is_follower() {
             self.followers.advance_log_start(cx, self.storage.logs_mut(), token);
-        }
-        // Followers read uncommitted records, and a follower may write committed ones.
-        if is_replicated {
+            // These records may be committed already.
             self.on_log_changed(token, LogChange::Any);
+        } else if partition.is_replicated() {
+            self.on_log_changed(token, LogChange::Written);
         }
         if !is_copy {
             self.advance(cx, token);

@@ -33,6 +33,7 @@ mod read;
 mod recent_pause;
 mod remote;
 mod share_feed;
+mod steady_read;
 mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -22,35 +22,36 @@ const CALL_WORK: u64 = 8 << 10;
 
 /// One local replica. Its methods borrow its log.
 #[derive(Debug)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(super) struct Partition {
     is_leader: bool,
-    leader_epoch: LeaderEpoch,
-    replica_count: usize,
-    /// Without the replicas that a reassignment is adding.
-    replication_factor: usize,
     is_in_sync: bool,
+    /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
+    skips_epoch_checks: bool,
+    /// Whether writes with `acks=1` wait for the followers too, because the shard was paused.
+    holds_acks: bool,
+    pub(super) drain: Drain,
     /// Whether it has been in the ISR of a leader since this process registered.
     has_been_in_sync: bool,
     /// Whether an internal topic's ISR has been too small since this replica was last in it.
     is_needed_in_isr: bool,
     /// Whether the partition is writable and redundant without this replica.
     is_spare: bool,
+    leader_epoch: LeaderEpoch,
+    replica_count: usize,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
     leader_high_watermark: Option<Offset>,
-    /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
-    skips_epoch_checks: bool,
-    acks: Acks,
-    /// Whether writes with `acks=1` wait for the followers too, because the shard was paused.
-    holds_acks: bool,
-    pub(super) drain: Drain,
-    pub(super) watch: Watch,
-    pub(super) producer_limit: ProducerLimit,
-    activity: Activity,
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
     validation_cost: ValidationCost,
+    acks: Acks,
+    activity: Activity,
+    pub(super) watch: Watch,
+    /// Without the replicas that a reassignment is adding.
+    replication_factor: usize,
+    pub(super) producer_limit: ProducerLimit,
 }
 
 /// How a planned change of leader affects the Produce requests of one replica.
@@ -68,6 +69,7 @@ pub(super) enum Drain {
 
 /// What a health check leaves for the next one, and for the writes until then.
 #[derive(Clone, Copy, Debug, Default)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(super) struct Watch {
     /// The followers' acknowledgement of the first write beyond this offset is timed.
     pub(super) timed_after: Option<Offset>,
@@ -487,7 +489,9 @@ impl Partition {
             waiter,
             base_offset,
             end_offset: log.end_offset(),
-            durability: log.count_appended(base_offset, batch.header().is_transactional()),
+            needs_sync: log
+                .count_appended(base_offset, batch.header().is_transactional())
+                .is_synced(),
             needs_all,
             log_append_time_ms: match max_timestamp {
                 MaxTimestamp::LogAppendTime(time) => time,
@@ -683,7 +687,7 @@ impl Partition {
             waiter,
             base_offset: original.first_offset,
             end_offset,
-            durability: pending.unwrap_or_else(|| log.require_stored(end_offset)),
+            needs_sync: pending.unwrap_or_else(|| log.require_stored(end_offset)).is_synced(),
             needs_all,
             // Kafka returns the batch's timestamp here, whatever its type.
             log_append_time_ms: original.timestamp,

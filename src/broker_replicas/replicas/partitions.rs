@@ -75,12 +75,14 @@ impl Partitions {
 impl Index<Token> for Partitions {
     type Output = Partition;
 
+    #[inline]
     fn index(&self, token: Token) -> &Partition {
         self.table.get(token).expect("a current log has a partition")
     }
 }
 
 impl IndexMut<Token> for Partitions {
+    #[inline]
     fn index_mut(&mut self, token: Token) -> &mut Partition {
         self.table.get_mut(token).expect("a current log has a partition")
     }

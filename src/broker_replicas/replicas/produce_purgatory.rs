@@ -96,7 +96,7 @@ impl ProducePurgatory {
     ) -> Option<Token> {
         let missing = request.partitions.len();
         let charged_bytes = request.partitions.iter().map(|part| part.records.len()).sum();
-        let mut parts = self.spare_parts.take();
+        let mut parts = self.spare_parts.take_for(missing);
         parts.extend(request.partitions.iter().map(|part| Part {
             key: part.key,
             sequenced: BatchSequence::read(&part.records),

@@ -1,12 +1,13 @@
 //! Reads for consumers and followers (`ReplicaManager.readFromLog`).
 
-use base::{Instant, LeaderEpoch, Offset, Token};
-use commitlog::{EndRead, Log, LogState, Read, ReadError, ReadPlan, ReadRequest};
+use base::{Instant, LeaderEpoch, NodeId, Offset, Token};
+use commitlog::{EndRead, Log, LogState, Read, ReadError, ReadPlan, ReadRequest, SteadyLog};
 use io_api::Part;
 use protocol::ErrorCode;
+use replication_rules::Leader;
 use shard_messages::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
-    Parts, ReadCause, Readiness,
+    Follower, Parts, ReadCause, Readiness,
 };
 use tiering::read::{FailureKind, Read as RemoteRead};
 
@@ -146,10 +147,7 @@ impl Reader {
         if !is_in_sync && offset == part.offset {
             self.throttle.record_read(now, replica, offset, fetched.bytes);
         }
-        let is_stale = part.high_watermark < fetched.high_watermark.min(part.offset);
-        // The previous leader may have producers that wait for the outcome of its last batches.
-        let is_of_earlier_epoch = part.high_watermark < leader.epoch_start();
-        if is_stale && (follower.awaits_high_watermark || is_of_earlier_epoch) {
+        if is_high_watermark_due(leader, follower, part, fetched.high_watermark) {
             fetched.readiness = Readiness::IMMEDIATE;
         }
         Ok(())
@@ -217,6 +215,19 @@ impl Reader {
     }
 }
 
+/// Whether a follower is sent a high watermark at once, even without records.
+#[inline(always)]
+pub(super) fn is_high_watermark_due(
+    leader: &Leader,
+    follower: Follower,
+    part: &FetchPartition,
+    high_watermark: Offset,
+) -> bool {
+    // The previous leader may have producers that wait for the outcome of its last batches.
+    let is_awaited = follower.awaits_high_watermark || part.high_watermark < leader.epoch_start();
+    is_awaited && part.high_watermark < high_watermark.min(part.offset)
+}
+
 #[inline(always)]
 fn read_request(
     mode: &FetchMode,
@@ -262,7 +273,7 @@ fn reject_follower(log: &Log, offset: Offset, error: ErrorCode, fetched: &mut Fe
 /// If the fetcher's log has diverged from this one: the last common epoch and its end offset.
 #[inline(always)]
 pub(super) fn diverging_epoch(
-    log: &Log,
+    log: &SteadyLog,
     part: &FetchPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     if part.last_epoch == LeaderEpoch::NONE {
@@ -316,14 +327,8 @@ fn validate(
     }
     let log_start_offset = log.log_start_offset();
     let diverging = diverging_epoch(log, part)?;
-    let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
-        (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
-            let ClientLocation { rack, listener } = &**client;
-            let id = (part.key.topic, part.key.partition);
-            replication_rules::preferred_read_replica(image, leader, rack, listener, id, offset)
-        }
-        _ => None,
-    };
+    let preferred_replica =
+        preferred_replica(cx, partition, mode, part).filter(|_| offset >= log_start_offset);
     if diverging.is_some() || preferred_replica.is_some() {
         let aborted = Vec::new();
         fetched.details = Some(Box::new(FetchedDetails { aborted, diverging, preferred_replica }));
@@ -332,6 +337,20 @@ fn validate(
     fetched.last_stable_offset = log.last_stable_offset();
     fetched.log_start_offset = log_start_offset;
     Ok(())
+}
+
+/// The follower to which this leader sends a rack-aware consumer, if any.
+#[inline(always)]
+pub(super) fn preferred_replica(
+    cx: &Context<'_>,
+    partition: &Partition,
+    mode: &FetchMode,
+    part: &FetchPartition,
+) -> Option<NodeId> {
+    let FetchSource::Nearest(client) = &mode.source else { return None };
+    let (ClientLocation { rack, listener }, leader) = (&**client, partition.followers()?);
+    let id = (part.key.topic, part.key.partition);
+    replication_rules::preferred_read_replica(cx.image?, leader, rack, listener, id, part.offset)
 }
 
 /// Whether a rack-aware consumer has read all that this follower has, and may get no more because
@@ -369,17 +388,30 @@ fn read_records(
     read_committed: bool,
     fetched: &mut Fetched,
 ) -> Result<Result<(), ErrorCode>, (Token, Blocker)> {
-    match logs[token].read_at_end(&request, read_committed) {
-        EndRead::NeedsPlan => return plan_read(cx, logs, token, request, read_committed, fetched),
-        EndRead::Nothing => {}
-        EndRead::Batch(batch) => {
-            let bytes = batch.len() as u32;
-            (fetched.bytes, fetched.first_batch_bytes, fetched.readiness) =
-                (bytes, bytes, Readiness::bytes(bytes));
-            (fetched.parts, fetched.next_offset) = (Parts::One(Part::Bytes(batch)), request.up_to);
-        }
+    if read_cached(&mut logs[token], &request, read_committed, fetched) {
+        return Ok(Ok(()));
     }
-    Ok(Ok(()))
+    plan_read(cx, logs, token, request, read_committed, fetched)
+}
+
+/// Adds all requested records to `fetched` if they are in memory and within the limit. Otherwise it
+/// returns false.
+#[inline(always)]
+pub(super) fn read_cached(
+    log: &mut ManagedLog,
+    request: &ReadRequest,
+    read_committed: bool,
+    fetched: &mut Fetched,
+) -> bool {
+    (fetched.bytes, fetched.first_batch_bytes, fetched.parts) =
+        match log.read_at_end(request, read_committed) {
+            EndRead::NeedsPlan => return false,
+            EndRead::Nothing => return true,
+            EndRead::Batch(it) => (it.len() as u32, it.len() as u32, Parts::One(Part::Bytes(it))),
+            EndRead::Batches(parts, bytes) => (bytes, parts[0].len() as u32, Parts::Many(parts)),
+        };
+    (fetched.readiness, fetched.next_offset) = (Readiness::bytes(fetched.bytes), request.up_to);
+    true
 }
 
 /// [`read_records`] for any request.

@@ -4,39 +4,35 @@
 //! visit only the others, the *active* ones. A new position activates a partition, and so does
 //! [`Subscriptions::wake_log`], which must follow every change that a read can see.
 
-use base::{Bookmark, Instant, RecentMap, Set, ShardId, SortedMap, Token};
+mod entry;
+mod pass;
+
+use base::{Duration, Instant, RecentMap, Set, ShardId, SortedMap, Token};
+use io_api::Tunable;
 use shard_messages::{
-    FetchMode, FetchPartition, Fetched, Follower, ReadCause, Readiness, Reply, SentOffsets,
-    SessionFetch, SessionPartition, SessionReport, SessionSlot,
+    FetchMode, FetchPartition, Follower, ReadCause, Readiness, Reply, SessionFetch,
+    SessionPartition, SessionReport,
 };
 
+use self::entry::{Entry, Slot, Watcher, Watchers};
+use self::pass::{Pass, Totals};
 use super::blocker::Blocker;
 use super::lookups::Lookups;
 use super::partitions::Partitions;
 use super::read::Reader;
 use crate::context::Context;
-use crate::logs::{LogSet, LogTable};
+use crate::logs::LogSet;
 use crate::mail::Requester;
+
+/// Debug builds check the short path in one of this many passes. The instruction budgets include
+/// that.
+const PASSES_PER_CHECK: Tunable =
+    Tunable::new("passes per check", 1, if cfg!(test) { 1 } else { 17 });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SubscriptionId {
     pub(super) home: ShardId,
     pub(super) session: i32,
-}
-
-/// A partition among the entries of its subscription.
-type Slot = Bookmark<SessionSlot>;
-
-/// The partitions of subscriptions that wait for the next change of each log.
-type Watchers = LogTable<Vec<Watcher>>;
-
-#[derive(Clone, Copy, Debug)]
-struct Watcher {
-    id: SubscriptionId,
-    /// Where the subscription was last found. A log's subscriptions are visited in turns, so two
-    /// that share a hint of the map would miss it every time.
-    index: usize,
-    slot: Slot,
 }
 
 /// The session caches of the home shards limit their number and size.
@@ -48,15 +44,18 @@ pub(super) struct Subscriptions {
     woken: Vec<SubscriptionId>,
     /// Subscriptions whose read waits for a log.
     blocked: SortedMap<SubscriptionId, (Token, Blocker)>,
+    /// The passes since the last one that was checked.
+    unchecked_passes: u32,
 }
 
 #[derive(Debug)]
 struct Subscription {
     /// See [`Watcher::index`].
-    index: usize,
+    index: u32,
     mode: FetchMode,
-    entries: RecentMap<SessionSlot, Entry>,
-    /// May also list removed partitions.
+    /// By [`shard_messages::SessionSlot::id`].
+    entries: RecentMap<u64, Entry>,
+    /// May also list idle and removed partitions.
     active: Vec<Slot>,
     lookups: Lookups,
     state: State,
@@ -67,6 +66,8 @@ struct Subscription {
     has_arrival: bool,
     /// When the latest fetch arrived.
     fetched_at: Instant,
+    /// From when a follower's fetch is recorded even for the positions that it has not changed.
+    record_all_at: Instant,
 }
 
 /// What the home shard expects.
@@ -76,7 +77,7 @@ enum State {
     Requested { by: Requester, bytes_min: u32, is_shared: bool, until: Instant },
     /// An update once there is this much data.
     Delayed { needed: Readiness, until: Instant },
-    /// An update once any partition is [`Status::Pending`].
+    /// An update once any partition needs the next fetch.
     Quiet,
     /// [`Reply::SessionChanged`] at the next change. Only it knows what it has sent since.
     Streaming,
@@ -84,26 +85,12 @@ enum State {
     Reported,
 }
 
-#[derive(Debug)]
-struct Entry {
-    partition: SessionPartition,
-    /// The log among whose watchers it is. An idle partition always has one.
-    watched: Option<Token>,
-    is_active: bool,
-    /// The offsets of the last read, if that was [`Status::Unsent`] and the log has not changed.
-    unreported_offsets: Option<SentOffsets>,
-}
-
+/// What has happened to a watched log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Status {
-    Idle,
-    /// It is idle once the follower has been sent the new offsets, which needs no further read.
-    Unsent,
-    /// An in-sync follower has all records, but the offsets or the ISR have yet to settle. That
-    /// can wait for a fetch that comes here anyway.
-    Settling,
-    /// Every fetch must come here.
-    Pending,
+enum Change {
+    Written,
+    HighWatermark,
+    Any,
 }
 
 /// Changes.
@@ -133,33 +120,38 @@ impl Subscriptions {
             subscription.activate_all(partitions);
         }
         subscription.mode = mode;
-        let mut has_settled = false;
-        for &(slot, partition) in &changes {
-            let slot = subscription.entries.bookmark(slot);
-            match (subscription.activate(partitions, slot), partition) {
-                (Some(entry), Some(partition)) => has_settled |= entry.update(partition),
+        let mut has_added = false;
+        for (slot, partition) in &changes {
+            match (subscription.activate(partitions, slot.on_owner()), partition) {
+                (Some(entry), Some(partition)) => {
+                    if entry.partition().part.key != partition.part.key {
+                        // Another topic has taken the name.
+                        entry.watch(
+                            &mut self.watchers,
+                            || Watcher::new(id, 0, slot.on_owner()),
+                            None,
+                        );
+                    }
+                    entry.home_index = slot.home_index;
+                    entry.update(partition);
+                }
                 (Some(entry), None) => {
-                    entry.watch(&mut self.watchers, Watcher { id, index: 0, slot }, None);
-                    subscription.entries.remove(&slot.key);
+                    entry.watch(&mut self.watchers, || Watcher::new(id, 0, slot.on_owner()), None);
+                    subscription.entries.remove(&slot.id);
                 }
                 (None, Some(partition)) => {
-                    let entry = Entry {
-                        partition,
-                        watched: None,
-                        is_active: true,
-                        unreported_offsets: None,
-                    };
-                    subscription.entries.insert(slot.key, entry);
-                    subscription.active.push(subscription.entries.bookmark(slot.key));
+                    subscription.entries.insert(slot.id, Entry::new(*partition, slot.home_index));
+                    subscription.active.push(subscription.entries.bookmark(slot.id));
+                    has_added = true;
                 }
                 (None, None) => {}
             }
         }
         cx.mail.spares.session_changes.recycle(changes);
-        if has_settled {
-            subscription.active.retain(|slot| {
-                subscription.entries.marked(slot).is_some_and(|entry| entry.is_active)
-            });
+        if has_added {
+            // A partition that was removed and added again can be listed twice.
+            subscription.active.sort_unstable_by_key(|slot| slot.key);
+            subscription.active.dedup_by_key(|slot| slot.key);
         }
         if subscription.entries.len() < subscription.active.capacity() / 4 {
             subscription.active.retain(|slot| subscription.entries.contains_key(&slot.key));
@@ -180,12 +172,8 @@ impl Subscriptions {
         self.blocked.remove(&id);
         subscription.fail_request(cx);
         subscription.activate_all(partitions);
-        for (&slot, entry) in subscription.entries.iter_mut() {
-            entry.watch(
-                &mut self.watchers,
-                Watcher { id, index: subscription.index, slot: slot.into() },
-                None,
-            );
+        for (&key, entry) in subscription.entries.iter_mut() {
+            entry.watch(&mut self.watchers, || Watcher::new(id, 0, Slot { key, index: 0 }), None);
         }
     }
 
@@ -206,7 +194,7 @@ impl Subscriptions {
     #[inline(always)]
     pub(super) fn wake_log(&mut self, partitions: &mut Partitions, log: Token) {
         if self.watchers.get(log).is_some_and(|it| !it.is_empty()) {
-            self.wake(partitions, log, |_, _| true);
+            self.wake_if(partitions, log, |_| true);
         }
     }
 
@@ -217,50 +205,61 @@ impl Subscriptions {
         log: Token,
         waits: impl Fn(&FetchPartition) -> bool,
     ) {
-        self.wake(partitions, log, |it, slot| {
-            it.entries.marked(slot).is_some_and(|entry| waits(&entry.partition.part))
-        });
+        self.wake(partitions, log, Change::Any, waits);
+    }
+
+    /// [`Self::wake_log`] if only records were written, which consumers cannot see yet.
+    pub(super) fn on_written(&mut self, partitions: &mut Partitions, log: Token) {
+        self.wake(partitions, log, Change::Written, |_| true);
     }
 
     /// [`Self::wake_log`] if only the high watermark has changed. That completes no replica fetch
     /// unless the follower awaits it, so the partition is read with the follower's next fetch.
     pub(super) fn on_high_watermark(&mut self, partitions: &mut Partitions, log: Token) {
-        self.wake(partitions, log, |it, _| {
-            it.mode.follower.is_none_or(|follower| follower.awaits_high_watermark)
-        });
+        self.wake(partitions, log, Change::HighWatermark, |_| true);
     }
 
-    /// Subscriptions that need no read keep watching the log.
+    #[inline(always)]
     fn wake(
         &mut self,
         partitions: &mut Partitions,
         log: Token,
-        needs_read: impl Fn(&Subscription, &Slot) -> bool,
+        change: Change,
+        waits: impl Fn(&FetchPartition) -> bool,
     ) {
         let Some(watchers) = self.watchers.get_mut(log) else { return };
         let mut kept = 0;
         for index in 0..watchers.len() {
-            let watcher @ Watcher { id, slot, .. } = watchers[index];
-            let subscription = match self.all.at(watcher.index) {
-                Some((found, subscription)) if found == id => subscription,
-                _ => locate(&mut self.all, id).expect("a watcher is subscribed"),
+            let watcher = &mut watchers[index];
+            let subscription = match self.all.at(watcher.index as usize) {
+                Some((found, subscription)) if found == watcher.id => subscription,
+                _ => locate(&mut self.all, watcher).expect("a watcher is subscribed"),
             };
-            let needs_read = needs_read(subscription, &slot);
-            let entry = subscription.activate(partitions, slot).expect("a watcher is subscribed");
-            entry.unreported_offsets = None;
-            if !needs_read {
-                watchers[kept] = watcher;
-                kept += 1;
-                continue;
+            let Subscription { entries, active, mode, fetched_at, state, is_woken, .. } =
+                subscription;
+            let (mut slot, follower) = (watcher.slot(), mode.follower.as_ref());
+            let entry = entries.marked_mut(&mut slot).expect("a watcher is subscribed");
+            watcher.slot_index = slot.index;
+            if change != Change::Written || follower.is_some() || !entry.is_read_to_end() {
+                let needs_read = match change {
+                    Change::HighWatermark => follower.is_none_or(|it| it.awaits_high_watermark),
+                    Change::Written | Change::Any => waits(&entry.partition().part),
+                };
+                entry.activate((slot, active), partitions, follower.zip(Some(*fetched_at)));
+                let owes_update =
+                    matches!(state, State::Quiet | State::Delayed { .. } | State::Streaming);
+                if needs_read && owes_update && !std::mem::replace(is_woken, true) {
+                    self.woken.push(watcher.id);
+                }
+                if !entry.on_growth(needs_read) || (change == Change::Any && needs_read) {
+                    entry.on_unwatched();
+                    continue;
+                }
             }
-            entry.watched = None;
-            let owes_update = matches!(
-                subscription.state,
-                State::Quiet | State::Delayed { .. } | State::Streaming
-            );
-            if owes_update && !std::mem::replace(&mut subscription.is_woken, true) {
-                self.woken.push(id);
+            if kept < index {
+                watchers[kept] = watchers[index];
             }
+            kept += 1;
         }
         watchers.truncate(kept);
     }
@@ -299,15 +298,17 @@ impl Subscriptions {
     /// The positions of the active partitions.
     pub(super) fn active(&self, id: SubscriptionId) -> impl Iterator<Item = FetchPartition> {
         self.all.get(&id).into_iter().flat_map(|it| {
-            it.active.iter().filter_map(|slot| Some(it.entries.marked(slot)?.partition.part))
+            let listed = it.active.iter().filter_map(|slot| it.entries.marked(slot));
+            listed.filter(|entry| entry.is_active).map(|entry| entry.partition().part)
         })
     }
 
     /// Returns the follower once for each fetch that arrives, and adds the active partitions to
-    /// `positions`. The idle ones are brought up to date when they are activated.
+    /// `positions`. The idle ones are brought up to date when they are activated. A position that
+    /// was added before is added again only once per `interval`.
     pub(super) fn take_arrival(
         &mut self,
-        now: Instant,
+        (now, interval): (Instant, Duration),
         id: SubscriptionId,
         positions: &mut Vec<FetchPartition>,
     ) -> Option<Follower> {
@@ -317,17 +318,28 @@ impl Subscriptions {
         }
         subscription.fetched_at = now;
         let follower = subscription.mode.follower?;
-        positions.reserve(subscription.active.len());
-        for slot in &subscription.active {
-            if let Some(entry) = subscription.entries.marked(slot) {
-                positions.push(entry.partition.part);
+        let records_all = subscription.record_all_at <= now;
+        if records_all {
+            subscription.record_all_at = now + interval;
+        }
+        for slot in &mut subscription.active {
+            if let Some(entry) = subscription.entries.marked_mut(slot).filter(|it| it.is_active)
+                && (entry.take_unrecorded() || records_all)
+            {
+                positions.push(entry.partition().part);
             }
         }
         Some(follower)
     }
 
+    /// Repeating the follower's fetch may have another effect, such as its return to an ISR.
+    #[cold]
+    pub(super) fn record_next_arrival(&mut self, id: SubscriptionId) {
+        self.all.get_mut(&id).into_iter().for_each(|it| it.record_all_at = Instant::ZERO);
+    }
+
     /// Handles a follower's fetch without reading, if it will wait here. The caller has seen
-    /// that the follower is in sync and at the log end in every active partition.
+    /// that the follower is in sync in every active partition.
     ///
     /// New offsets then travel with the next records or at the timeout, both of which read again. A
     /// shared session needs them now, because another owner may complete the fetch.
@@ -345,13 +357,18 @@ impl Subscriptions {
         };
         let mut is_settling = false;
         for slot in &mut subscription.active {
-            if let Some(entry) = subscription.entries.marked_mut(slot) {
-                let SessionPartition { part, known, .. } = &entry.partition;
-                is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
-                if entry.watched.is_none() {
-                    let watcher = Watcher { id, index: subscription.index, slot: *slot };
-                    entry.watch(&mut self.watchers, watcher, logs.find(part.key));
+            if let Some(entry) = subscription.entries.marked_mut(slot).filter(|it| it.is_active) {
+                let (SessionPartition { part, known, .. }, log) =
+                    (entry.partition(), entry.log(logs));
+                if log.is_none_or(|log| part.offset != logs[log].written_end_offset()) {
+                    return false;
                 }
+                is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
+                entry.watch(
+                    &mut self.watchers,
+                    || Watcher::new(id, subscription.index, *slot),
+                    log,
+                );
             }
         }
         if !is_settling {
@@ -387,45 +404,14 @@ impl Subscriptions {
             _ => {}
         }
         cx.mail.charge_work(id.home, subscription.active.len());
-        if subscription.active.len() > 1 {
-            subscription.sort_active();
+        if cfg!(debug_assertions) {
+            self.unchecked_passes =
+                (self.unchecked_passes + 1) % PASSES_PER_CHECK.get(cx.setup.tuning);
         }
-        let mut results = cx.mail.spares.session_results.take();
-        results.reserve(subscription.active.len());
-        let mut is_quiet = true;
-        let (mut budget, mut readiness) = (subscription.mode.bytes_max, Readiness::NONE);
-        let (mut kept, mut blocker) = (0, None);
-        for index in 0..subscription.active.len() {
-            let mut slot = subscription.active[index];
-            let Some(entry) = subscription.entries.marked_mut(&mut slot) else { continue };
-            let part = &entry.partition.part;
-            let log = logs.find(part.key);
-            let (_, fetched) = results.push_mut((slot.key, Fetched::empty()));
-            let mode = &subscription.mode;
-            subscription.active[kept] = slot;
-            if let Err(on) =
-                reader.read_partition(cx, logs, partitions, mode, part, log, budget, fetched)
-            {
-                subscription.lookups.keep(logs, on);
-                (blocker, budget) = (Some(on), budget.saturating_sub(part.bytes_max));
-                kept += 1;
-                continue;
-            }
-            entry.watch(&mut self.watchers, Watcher { id, index: subscription.index, slot }, log);
-            let status = entry.status(logs, partitions, &subscription.mode, fetched);
-            entry.is_active = status != Status::Idle;
-            entry.unreported_offsets =
-                if status == Status::Unsent { fetched.offsets() } else { None };
-            kept += usize::from(entry.is_active);
-            is_quiet &= status != Status::Pending;
-            budget = budget.saturating_sub(fetched.bytes);
-            readiness += fetched.readiness;
-            if fetched.readiness == Readiness::NONE && !fetched.must_be_sent(entry.partition.known)
-            {
-                results.pop();
-            }
-        }
-        subscription.active.truncate(kept);
+        let (watchers, is_checked) = (&mut self.watchers, self.unchecked_passes == 0);
+        let mut pass = Pass { id, reader, logs, partitions, watchers, is_checked };
+        let mut results = cx.mail.spares.session_results.take_for(subscription.active.len());
+        let Totals { readiness, is_quiet, blocker } = pass.run(cx, subscription, &mut results);
         if let Some(on) = blocker {
             return self.block(id, on);
         }
@@ -445,7 +431,8 @@ impl Subscriptions {
     ) -> Option<SessionPartition> {
         self.all.values().find_map(|subscription| {
             let mut idle = subscription.entries.values().filter(|it| !it.is_active);
-            Some(idle.find(|it| it.is_stale(logs, partitions, &subscription.mode))?.partition)
+            Some(idle.find(|it| it.is_stale(logs, partitions, &subscription.mode))?.partition())
+                .copied()
         })
     }
 
@@ -456,15 +443,15 @@ impl Subscriptions {
     }
 }
 
-/// Finds a subscription, and notes its index for its next watchers.
+/// Finds a watcher's subscription, and notes its index for this watcher and the next ones.
 #[cold]
-fn locate(
-    all: &mut RecentMap<SubscriptionId, Subscription>,
-    id: SubscriptionId,
-) -> Option<&mut Subscription> {
-    let index = all.index_of(&id)?;
+fn locate<'a>(
+    all: &'a mut RecentMap<SubscriptionId, Subscription>,
+    watcher: &mut Watcher,
+) -> Option<&'a mut Subscription> {
+    let index = all.index_of(&watcher.id)?;
     let (_, it) = all.at(index)?;
-    it.index = index;
+    (it.index, watcher.index) = (index as u32, index as u32);
     Some(it)
 }
 
@@ -481,15 +468,7 @@ impl Subscription {
             stays_open: false,
             has_arrival: false,
             fetched_at: Instant::ZERO,
-        }
-    }
-
-    /// Most requests leave them in order.
-    fn sort_active(&mut self) {
-        let rank = |slot: &Slot| self.entries.marked(slot).map(|it| it.partition.rank);
-        if !self.active.iter().map(rank).is_sorted_by(|left, right| left < right) {
-            self.active.sort_by_cached_key(rank);
-            self.active.dedup_by_key(|slot| slot.key);
+            record_all_at: Instant::ZERO,
         }
     }
 
@@ -507,19 +486,11 @@ impl Subscription {
         }
     }
 
-    /// Also credits a follower with the fetches that skipped the partition while it was idle.
     #[inline(always)]
     fn activate(&mut self, partitions: &mut Partitions, mut slot: Slot) -> Option<&mut Entry> {
         let entry = self.entries.marked_mut(&mut slot)?;
-        if !std::mem::replace(&mut entry.is_active, true) {
-            self.active.push(slot);
-            if let (Some(follower), Some(log)) = (self.mode.follower, entry.watched)
-                && !entry.has_records_in_flight()
-                && let Some(leader) = partitions[log].followers_mut()
-            {
-                leader.record_repeated_fetch(self.fetched_at, entry.progress(follower));
-            }
-        }
+        let last_fetch = self.mode.follower.as_ref().zip(Some(self.fetched_at));
+        entry.activate((slot, &mut self.active), partitions, last_fetch);
         Some(entry)
     }
 
@@ -527,7 +498,7 @@ impl Subscription {
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
             let slot = self.entries.bookmark(slot);
-            self.activate(partitions, slot).expect("it was just listed").unreported_offsets = None;
+            self.activate(partitions, slot).expect("it was just listed").invalidate();
         }
     }
 
@@ -539,6 +510,7 @@ impl Subscription {
         found: Readiness,
     ) {
         let reported = if self.stays_open { State::Streaming } else { State::Reported };
+        let spares = &mut cx.mail.spares.session_results;
         match self.state {
             State::Requested { by, bytes_min, is_shared, until, .. } => {
                 self.state = if report.is_quiet {
@@ -552,8 +524,8 @@ impl Subscription {
                 };
                 cx.reply(by, Reply::Session(Some(report)));
             }
-            State::Delayed { needed, .. } if found < needed => {}
-            State::Quiet if report.is_quiet => {}
+            State::Delayed { needed, .. } if found < needed => spares.recycle(report.partitions),
+            State::Quiet if report.is_quiet => spares.recycle(report.partitions),
             _ => {
                 self.state = reported;
                 let update = match report.partitions.is_empty() {
@@ -568,116 +540,5 @@ impl Subscription {
     fn announce_change(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
         self.state = State::Reported;
         cx.reply(Requester { shard: id.home, id: Token::NONE }, Reply::SessionChanged(id.session));
-    }
-}
-
-impl Entry {
-    /// Sets the position of an active partition. Returns whether that makes it idle.
-    #[inline(always)]
-    fn update(&mut self, new: SessionPartition) -> bool {
-        let high_watermark = new.part.high_watermark;
-        let is_idle =
-            self.unreported_offsets.take().is_some_and(|offsets| new.known == Some(offsets))
-                && new.part == FetchPartition { high_watermark, ..self.partition.part };
-        (self.partition, self.is_active) = (new, !is_idle);
-        is_idle
-    }
-
-    #[inline(always)]
-    fn watch(&mut self, all: &mut Watchers, me: Watcher, log: Option<Token>) {
-        match (self.watched, log) {
-            (None, Some(new)) => {
-                all.get_or_default(new).push(me);
-                self.watched = log;
-            }
-            (old, _) if old != log => self.rewatch(all, me, log),
-            _ => {}
-        }
-    }
-
-    #[cold]
-    fn rewatch(&mut self, all: &mut Watchers, me: Watcher, log: Option<Token>) {
-        if let Some(watchers) = self.watched.and_then(|old| all.get_mut(old))
-            && let Some(index) =
-                watchers.iter().position(|it| (it.id, it.slot.key) == (me.id, me.slot.key))
-        {
-            watchers.swap_remove(index);
-            if watchers.len() < watchers.capacity() / 4 {
-                watchers.shrink_to_fit();
-            }
-        }
-        if let Some(log) = log {
-            all.get_or_default(log).push(me);
-        }
-        self.watched = log;
-    }
-
-    /// Judges a read of the watched log. An empty read proves nothing, because the byte limit or
-    /// a throttle can cause one.
-    fn status(
-        &self,
-        logs: &LogSet,
-        partitions: &Partitions,
-        mode: &FetchMode,
-        fetched: &Fetched,
-    ) -> Status {
-        let Some(token) = self.watched.filter(|_| fetched.readiness == Readiness::NONE) else {
-            return Status::Pending;
-        };
-        let (log, offset) = (&logs[token], self.partition.part.offset);
-        let must_be_sent = fetched.must_be_sent(self.partition.known);
-        let (Some(follower), Some(leader)) = (mode.follower, partitions[token].followers()) else {
-            let has_more = offset < log.readable_end(mode.read_committed);
-            return if has_more || must_be_sent { Status::Pending } else { Status::Idle };
-        };
-        let next = offset.max(self.partition.part.next_send_offset);
-        if next < log.written_end_offset() || !leader.is_in_isr(follower.node) {
-            Status::Pending
-        } else if self.has_records_in_flight() && !must_be_sent {
-            // Their acknowledgement activates it.
-            Status::Idle
-        } else if self.has_records_in_flight()
-            || log.high_watermark() < offset
-            || !leader.is_fetch_redundant(self.progress(follower))
-        {
-            Status::Settling
-        } else if must_be_sent {
-            Status::Unsent
-        } else {
-            Status::Idle
-        }
-    }
-
-    /// Whether a read of this idle partition would have something to report.
-    fn is_stale(&self, logs: &LogSet, partitions: &Partitions, mode: &FetchMode) -> bool {
-        let SessionPartition { part, known, .. } = self.partition;
-        let Some(token) = logs.find(part.key).filter(|it| Some(*it) == self.watched) else {
-            return true;
-        };
-        let log = &logs[token];
-        if log.is_loading() {
-            // The end of a truncation wakes the readers.
-            return false;
-        }
-        let (high_watermark, log_start) = (log.high_watermark(), log.log_start_offset());
-        let end = match mode.follower {
-            Some(_) => log.written_end_offset(),
-            None => log.readable_end(mode.read_committed),
-        };
-        known != Some(SentOffsets { high_watermark, log_start })
-            || part.offset.max(part.next_send_offset) < end
-            || partitions[token].check_leader_epoch(part.leader_epoch).is_err()
-    }
-
-    fn has_records_in_flight(&self) -> bool {
-        self.partition.part.next_send_offset > self.partition.part.offset
-    }
-
-    fn progress(
-        &self,
-        Follower { node, broker_epoch, .. }: Follower,
-    ) -> replication_rules::FollowerFetch {
-        let FetchPartition { offset, log_start, .. } = self.partition.part;
-        replication_rules::FollowerFetch { node, broker_epoch, offset, sent: offset, log_start }
     }
 }

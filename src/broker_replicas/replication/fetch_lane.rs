@@ -6,14 +6,16 @@
 use std::collections::VecDeque;
 
 use base::{Duration, Instant, Loan, NodeId, RecentMap, SortedSet};
-use broker_codecs::{FollowerPosition, ReplicaFetch, ReplicaPartition, ReplicaResponse};
+use broker_codecs::{
+    FollowerPosition, LeaderData, ReplicaFetch, ReplicaPartition, ReplicaResponse,
+};
 use network::{PeerError, PeerResponse};
 use protocol::ErrorCode;
 use shard_messages::PartitionKey;
 
 use super::fetch_session::FetchSession;
 use super::stale::StaleKeys;
-use super::stream::Stream;
+use super::stream::{Applied, Stream};
 use super::wire;
 use crate::context::Context;
 use crate::fetch_memory::{Allowance, FetchMemory};
@@ -111,6 +113,24 @@ impl FetchLane {
         match &self.stream {
             Some(stream) => stream.expected(key),
             None => self.session.position(key).filter(|_| self.contains(key)),
+        }
+    }
+
+    /// Applies a partition's result. Returns `None` if nothing is left to do, because the partition
+    /// has left the lane or keeps up in a stream.
+    #[inline(always)]
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut impl StreamedLogs,
+        key: PartitionKey,
+        data: &LeaderData,
+    ) -> Option<Applied> {
+        match &mut self.stream {
+            Some(stream) => stream.apply(cx, logs, key, data),
+            None => {
+                Some(logs.on_fetched(cx, key, self.requested_position(key)?, data).map(|()| None))
+            }
         }
     }
 
@@ -243,6 +263,7 @@ impl FetchLane {
                     let wait = confirmation_deadline
                         .map_or(FLUSH_WAIT_MAX, |at| at.max(self.flush_deadline).since(now));
                     stream.on_response(now, sequence, bytes, wait);
+                    self.appended_at = now;
                     response.partitions.retain(|it| !stream.is_stale(it.key, sequence));
                 } else {
                     self.session.on_response(response.session_id);

@@ -451,9 +451,7 @@ impl ReplicaFetcher {
             response.partitions.drain(count..).for_each(|it| lane.postpone(it));
             self.has_unprocessed = true;
         }
-        for partition in &mut response.partitions {
-            self.process_partition(cx, client, logs, (broker, channel), partition);
-        }
+        self.process_partitions(cx, client, logs, (broker, channel), &mut response.partitions);
         self.spare_partitions.recycle(response.partitions);
     }
 
@@ -473,55 +471,75 @@ impl ReplicaFetcher {
                 self.has_unprocessed |= lane.has_postponed();
             }
         }
-        for (source, mut partition) in slice {
-            self.process_partition(cx, client, logs, source, &mut partition);
+        for (source, partition) in slice {
+            self.process_partitions(cx, client, logs, source, &mut [partition]);
         }
     }
 
-    fn process_partition(
+    /// The partitions are distinct, so their errors can be handled after all results.
+    fn process_partitions(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
         logs: &mut impl StreamedLogs,
         (broker, channel): (NodeId, Channel),
-        &mut ReplicaPartition { key, error, ref mut data }: &mut ReplicaPartition,
+        partitions: &mut [ReplicaPartition],
     ) {
         let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
-        // A partition that falls behind awaits its flush in the other lane.
-        let is_other_flushing = channel == Channel::Fetcher && leader.catch_up.is_flushing();
-        let lane = leader.lane(channel);
-        // An error from the previous leader must not delay fetches from the new one.
-        let Some(position) = lane.requested_position(key) else { return };
-        let last_backoff = match self.metadata_backoffs.is_empty() {
-            true => Duration::ZERO,
-            false => self.metadata_backoffs.remove(&key).unwrap_or_default(),
-        };
-        if error.is_error() {
-            lane.await_flush(cx.now.mono, key);
-        }
-        match error {
-            ErrorCode::NONE => {
+        let (now, mut errors, mut invalid) = (cx.now.mono, Vec::new(), Vec::new());
+        for &mut ReplicaPartition { key, error, ref mut data } in partitions {
+            // A partition that falls behind awaits its flush in the other lane.
+            let is_other_flushing = channel == Channel::Fetcher && leader.catch_up.is_flushing();
+            let lane = leader.lane(channel);
+            if error.is_error() || !self.metadata_backoffs.is_empty() {
+                // An error from the previous leader must not delay fetches from the new one.
+                let Some(position) = lane.requested_position(key) else { continue };
+                let last_backoff = self.metadata_backoffs.remove(&key).unwrap_or_default();
+                if error.is_error() {
+                    lane.await_flush(now, key);
+                    errors.push(((key, position), (error, last_backoff)));
+                    continue;
+                }
+            }
+            if !data.records.is_empty() {
                 if lane.is_overlapping() || is_other_flushing {
                     // Otherwise each partition of a stalled disk could pin a whole response.
                     data.records = Bytes::copy_from_slice(&data.records);
                 }
-                self.throttle.record(cx.now.mono, key, data.records.len());
-                let result = match lane.stream() {
-                    Some(stream) => stream.apply(cx, logs, key, data),
-                    None => logs.on_fetched(cx, key, position, data).map(|()| None),
-                };
-                let is_behind = match result {
-                    Ok(Some(end)) => end < data.high_watermark,
-                    _ => data.diverging.is_none() && !logs.is_caught_up(key),
-                };
-                leader.choose_lane(channel, key, is_behind).await_flush(cx.now.mono, key);
-                let Err(error) = result else { return };
-                let topic = cx.topic_name(key.topic).unwrap_or_default();
-                let partition = format!("{topic}-{}", key.partition);
-                tracing::warn!(
-                    leader = %broker, %partition, %error, "cannot append fetched records; retrying"
-                );
+                self.throttle.record(now, key, data.records.len());
             }
+            let Some(result) = lane.apply(cx, logs, key, data) else { continue };
+            let is_behind = match result {
+                Ok(Some(end)) => end < data.high_watermark,
+                _ => data.diverging.is_none() && !logs.is_caught_up(key),
+            };
+            leader.choose_lane(channel, key, is_behind).await_flush(now, key);
+            invalid.extend(result.err().map(|error| (key, error)));
+        }
+        for (key, error) in invalid {
+            let topic = cx.topic_name(key.topic).unwrap_or_default();
+            let partition = format!("{topic}-{}", key.partition);
+            tracing::warn!(
+                leader = %broker, %partition, %error, "cannot append fetched records; retrying"
+            );
+            self.back_off(now, key);
+        }
+        for (partition, error) in errors {
+            self.process_error(cx, client, logs, broker, partition, error);
+        }
+    }
+
+    #[cold]
+    fn process_error(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl StreamedLogs,
+        broker: NodeId,
+        (key, position): (PartitionKey, FollowerPosition),
+        (error, last_backoff): (ErrorCode, Duration),
+    ) {
+        match error {
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 self.look_up(cx, client, broker, RangeLookup { key, position, end: None });
             }

@@ -17,6 +17,9 @@ use crate::replicas::StreamedLogs;
 /// or frequent changes of idle partitions would make a healthy leader look silent.
 const UNANSWERED_TIME_MAX: Duration = Duration::from_millis(500);
 
+/// The new log end offset, `None` if it is not known, or why the records are invalid.
+pub(super) type Applied = Result<Option<Offset>, String>;
+
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     /// Set by the first request.
@@ -64,21 +67,11 @@ struct Cursor {
     is_continued: bool,
     /// The fetch offset in the session.
     acknowledged: Offset,
-    /// What the last result has brought, until [`Stream::await_storing`] follows.
-    applied: Option<Applied>,
     /// Whether it is in `storing`, and in `stored`.
     is_listed: bool,
     is_stored: bool,
     /// The request that waits for it.
     awaited_by: Option<u32>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Applied {
-    Records,
-    LogStart,
-    /// It needs no acknowledgement, because the leader of a stream knows what it has sent.
-    HighWatermark,
 }
 
 /// The bytes that may be in flight. They are borrowed anew once per round trip.
@@ -137,16 +130,17 @@ impl Stream {
         self.cursors.get(&key).map(|cursor| cursor.expected)
     }
 
-    /// Applies a result, and returns the new log end offset. If the log does not take it, the later
+    /// See [`super::fetch_lane::FetchLane::apply`]. If the log does not take a result, the later
     /// ones are ignored too.
+    #[inline(always)]
     pub(super) fn apply(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut impl StreamedLogs,
         key: PartitionKey,
         data: &LeaderData,
-    ) -> Result<Option<Offset>, String> {
-        let cursor = self.cursors.get_mut(&key).expect("the result was expected");
+    ) -> Option<Applied> {
+        let cursor = self.cursors.get_mut(&key)?;
         // A gap is valid only where the leader has read from this replica's own fetch offset. A
         // batch starts with its base offset.
         let is_adjacent = !cursor.is_continued
@@ -155,19 +149,22 @@ impl Stream {
         let end =
             if is_adjacent { logs.on_streamed(cx, key, cursor.expected, data) } else { Ok(None) };
         match end {
+            Ok(Some(offset)) if offset < data.high_watermark => self.stop(key),
+            // A high watermark needs no acknowledgement, because the leader knows what it has sent.
             Ok(Some(_)) if data.records.is_empty() => {
-                cursor.applied = Some(match data.log_start > cursor.expected.log_start {
-                    true => Applied::LogStart,
-                    false => Applied::HighWatermark,
-                });
+                if data.log_start > cursor.expected.log_start {
+                    self.await_storing(key);
+                }
+                return None;
             }
-            Ok(Some(end)) if end > cursor.expected.offset => {
-                (cursor.applied, cursor.is_continued) = (Some(Applied::Records), true);
-                cursor.expected.offset = end;
+            Ok(Some(offset)) if offset > cursor.expected.offset => {
+                (cursor.expected.offset, cursor.is_continued) = (offset, true);
+                self.add_storing(key, true);
+                return None;
             }
             _ => self.stop(key),
         }
-        end
+        Some(end)
     }
 
     /// Ignores the partition's results until a request has started it again.
@@ -181,14 +178,15 @@ impl Stream {
     }
 
     /// The partition is acknowledged once it has stored what it has received.
-    #[inline(always)]
+    #[cold]
     pub(super) fn await_storing(&mut self, key: PartitionKey) {
+        self.add_storing(key, false);
+    }
+
+    #[inline(always)]
+    fn add_storing(&mut self, key: PartitionKey, is_new: bool) {
         let Some(cursor) = self.cursors.get_mut(&key) else {
             return self.storing.push(Storing { key, end: Offset(i64::MAX), is_new: false });
-        };
-        let is_new = match cursor.applied.take() {
-            Some(Applied::HighWatermark) => return,
-            applied => applied == Some(Applied::Records),
         };
         if !std::mem::replace(&mut cursor.is_listed, true) {
             self.storing.push(Storing { key, end: cursor.expected.offset, is_new });
@@ -334,7 +332,6 @@ impl Stream {
             expected,
             is_continued: false,
             acknowledged: expected.offset,
-            applied: None,
             is_listed: false,
             is_stored: false,
             awaited_by: None,

@@ -5,6 +5,8 @@
 //! slow disk would never become idle. A round that does not fit on a disk completes no request,
 //! because the old files would be wrong after a truncation.
 
+use std::collections::VecDeque;
+
 use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
 use broker_replicas::mail::Requester;
 use commitlog::CheckpointKind;
@@ -30,6 +32,8 @@ pub(super) struct CheckpointRounds {
     shards: usize,
     ledger: Ledger,
     reported: SortedSet<ShardId>,
+    /// Periodic reports, which all shards send at once. They enter the ledger in slices.
+    backlog: VecDeque<(Requester, CheckpointReport)>,
     /// Whether a shard has stopped before it opened its logs.
     is_incomplete: bool,
     /// When the wait for periodic reports ends, and how many have arrived.
@@ -64,9 +68,29 @@ impl CheckpointRounds {
     }
 
     pub(super) fn on_report(&mut self, requester: Requester, report: CheckpointReport) {
+        let may_wait = report.is_periodic && self.backlog.len() < self.shards;
+        self.backlog.push_back((requester, report));
+        self.apply_backlog(if may_wait { 0 } else { usize::MAX });
+    }
+
+    /// Applies up to `count` positions, and completes the reports that have none left, in order.
+    pub(super) fn apply_backlog(&mut self, mut count: usize) {
+        while let Some((requester, mut report)) = self.backlog.pop_front() {
+            if let Some(positions) = &mut report.positions {
+                let slice = positions.drain(positions.len().saturating_sub(count)..);
+                count -= slice.len();
+                slice.for_each(|log| self.ledger.update(log));
+                if !positions.is_empty() {
+                    return self.backlog.push_front((requester, report));
+                }
+            }
+            self.complete_report(requester, report);
+        }
+    }
+
+    fn complete_report(&mut self, requester: Requester, report: CheckpointReport) {
         let is_first = self.reported.insert(requester.shard);
         self.is_incomplete |= report.positions.is_none();
-        report.positions.into_iter().flatten().for_each(|log| self.ledger.update(log));
         let collected = self.collection.take_if(|(_, reports)| {
             *reports += usize::from(report.is_periodic);
             *reports == self.shards
@@ -139,18 +163,19 @@ impl CheckpointRounds {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.retry_at, self.collection.map(|(until, _)| until)])
+        let backlog = self.backlog.front().map(|_| Instant::ZERO);
+        Instant::earliest([backlog, self.retry_at, self.collection.map(|(until, _)| until)])
     }
 
     /// Returns whether a round is due: a refused one, or that of the periodic reports.
     pub(super) fn on_time(&mut self, now: Instant) -> bool {
         let is_retry = self.retry_at.take_if(|at| *at <= now).is_some();
-        let has_collected = self.collection.take_if(|(until, _)| *until <= now).is_some()
+        let has_collected = self.backlog.is_empty()
+            && self.collection.take_if(|(until, _)| *until <= now).is_some()
             && !self.next.is_empty()
             && self.has_all_reports();
-        let is_due = (is_retry || has_collected) && self.closed_shards == 0;
-        self.is_round_due |= is_due;
-        is_due
+        self.is_round_due |= (is_retry || has_collected) && self.closed_shards == 0;
+        self.is_round_due
     }
 
     /// The content of one checkpoint file, if this round must write it.
@@ -225,19 +250,42 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_log_that_no_shard_reports_keeps_its_entry() {
-        let mut rounds = CheckpointRounds::new(1);
-        let log = shard_messages::LogPosition {
+    fn position(index: i32) -> shard_messages::LogPosition {
+        shard_messages::LogPosition {
             registration: shard_messages::Registration::default(),
             report: 0,
             directory: 0,
-            partition: broker_replicas::fixture::name(0),
+            partition: broker_replicas::fixture::name(index),
             recovery_point: Offset(5),
             log_start_offset: Offset(5),
             high_watermark: Offset(5),
             first_dirty: None,
-        };
+        }
+    }
+
+    #[test]
+    fn a_periodic_report_is_applied_in_slices_unless_another_one_follows() {
+        for is_followed in [false, true] {
+            let mut rounds = CheckpointRounds::new(1);
+            let positions = Some((0..5).map(position).collect());
+            let periodic = CheckpointReport { positions, is_periodic: true, ..report(0, false) };
+            rounds.start_collection(Instant::ZERO);
+            rounds.on_report(from(0), periodic);
+            rounds.apply_backlog(3);
+            assert!(!rounds.on_time(Instant::ZERO + COLLECTION_TIME));
+            assert_eq!(rounds.next_timer(), Some(Instant::ZERO));
+            match is_followed {
+                true => rounds.on_report(from(0), report(1, false)),
+                false => rounds.apply_backlog(3),
+            }
+            assert!(rounds.begin_round() && rounds.next_timer().is_none());
+            assert_eq!(rounds.take_entries(0, CheckpointKind::Replication).unwrap().len(), 5);
+        }
+    }
+
+    #[test]
+    fn a_log_that_no_shard_reports_keeps_its_entry() {
+        let (mut rounds, log) = (CheckpointRounds::new(1), position(0));
         let expected = vec![(log.partition.clone(), Offset(5))];
         rounds.on_report(
             from(0),

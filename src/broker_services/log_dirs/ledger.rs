@@ -3,7 +3,7 @@
 //! It is kept by log and not by shard, because a log can change its shard. An entry stays until its
 //! log is withdrawn, and only a later report of that log changes it.
 
-use base::{Offset, SortedMap, SortedSet, TopicPartition};
+use base::{Offset, SortedMap, TopicPartition};
 use commitlog::CheckpointKind;
 use shard_messages::LogPosition;
 
@@ -16,7 +16,7 @@ pub(super) struct Ledger {
 struct Entries {
     positions: SortedMap<TopicPartition, LogPosition>,
     /// The files that match `positions`, or are being written to.
-    written: SortedSet<CheckpointKind>,
+    written: Vec<CheckpointKind>,
 }
 
 impl Ledger {
@@ -59,7 +59,9 @@ impl Ledger {
     ) -> Option<Vec<(TopicPartition, Offset)>> {
         let Entries { positions, written } = self.by_directory.entry(directory).or_default();
         let entry = |log: &LogPosition| Some((log.partition.clone(), offset(kind, log)?));
-        let is_due = written.insert(kind) || kind == CheckpointKind::Replication;
+        let is_changed = !written.contains(&kind);
+        written.extend(is_changed.then_some(kind));
+        let is_due = is_changed || kind == CheckpointKind::Replication;
         is_due.then(|| positions.values().filter_map(entry).collect())
     }
 

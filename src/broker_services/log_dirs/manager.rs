@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet, Token};
 use broker_replicas::context::Context;
 use broker_replicas::files::{FileStep, ReserveStep};
+use broker_replicas::logs::POSITIONS_PER_TURN;
 use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
 use broker_replicas::topics::METADATA_TOPIC;
@@ -217,7 +218,6 @@ impl LogDirManager {
         report: CheckpointReport,
     ) -> Option<LogDirEvent> {
         self.rounds.on_report(requester, report);
-        self.first_view.take_if(|_| self.rounds.has_all_reports());
         self.advance_checkpoints(cx)
     }
 
@@ -295,6 +295,7 @@ impl LogDirManager {
     }
 
     fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        self.first_view.take_if(|_| self.rounds.has_all_reports());
         while self.is_idle() {
             for (requester, settled) in self.rounds.end_round() {
                 cx.reply(requester, Reply::Checkpointed(settled));
@@ -382,6 +383,7 @@ impl LogDirManager {
                 with_files(cx, index, |out| directory.retry_preparation(out));
             }
         }
+        self.rounds.apply_backlog(POSITIONS_PER_TURN.count(cx.setup.tuning));
         self.rounds.on_time(cx.now.mono).then(|| self.advance_checkpoints(cx)).flatten()
     }
 

@@ -7,7 +7,7 @@ use broker_replicas::context::Context;
 use broker_replicas::logs::ReplicaEvent;
 use broker_replicas::setup::Setup;
 use broker_services::log_dirs::LogDirEvent;
-use shard_messages::{CheckpointReport, LogDirectory, ReplyReceiver, Request};
+use shard_messages::{CheckpointReport, LogDirectory, LogPosition, ReplyReceiver, Request};
 
 use super::Router;
 
@@ -135,7 +135,7 @@ impl Router {
     }
 
     /// A stopping shard sends only its final report.
-    fn request_checkpoint(&self, cx: &mut Context<'_>) {
+    fn request_checkpoint(&mut self, cx: &mut Context<'_>) {
         if self.lifecycle.is_active() {
             self.report_positions(cx, Token::NONE, false);
         }
@@ -145,24 +145,41 @@ impl Router {
         let has_cleaned = self.scheduler.take_has_cleaned();
         if self.lifecycle.is_active()
             && (is_for_all || has_cleaned || self.replicas.needs_high_watermarks())
+            && !self.position_scan.start(self.renamed_offset())
         {
             let report = CheckpointReport { is_periodic: true, ..self.positions(false) };
             cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
         }
     }
 
-    pub(super) fn report_positions(&self, cx: &mut Context<'_>, id: Token, is_final: bool) {
+    pub(super) fn continue_position_scan(&mut self, cx: &mut Context<'_>) {
+        let logs = self.replicas.log_manager();
+        if let Some((settled, positions)) = self.position_scan.advance(logs, cx.setup.tuning)
+            && self.lifecycle.is_active()
+        {
+            let report = self.report_of(Some(positions), false);
+            let report = CheckpointReport { settled, is_periodic: true, ..report };
+            cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
+        }
+    }
+
+    pub(super) fn report_positions(&mut self, cx: &mut Context<'_>, id: Token, is_final: bool) {
         let report = CheckpointReport { is_awaited: id != Token::NONE, ..self.positions(is_final) };
         cx.request(Setup::PRIMARY, id, Request::Checkpoints(report));
     }
 
-    fn positions(&self, is_final: bool) -> CheckpointReport {
+    fn positions(&mut self, is_final: bool) -> CheckpointReport {
+        let (logs, scan) = (self.replicas.log_manager(), &mut self.position_scan);
+        let positions = self.log_dirs.has_opened_logs().then(|| scan.collect_all(logs));
+        // The scan's timer may have ended.
+        self.background.wake();
+        self.report_of(positions, is_final)
+    }
+
+    fn report_of(&self, positions: Option<Vec<LogPosition>>, is_final: bool) -> CheckpointReport {
         CheckpointReport {
             settled: self.renamed_offset(),
-            positions: self
-                .log_dirs
-                .has_opened_logs()
-                .then(|| self.replicas.log_manager().positions()),
+            positions,
             is_awaited: false,
             is_periodic: false,
             is_final,

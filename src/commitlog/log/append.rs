@@ -3,7 +3,7 @@
 use base::{Duration, LeaderEpoch, Now, Offset};
 use bytes::Bytes;
 use io_api::{IoErrorKind, IoResult};
-use records::{Batch, BatchHeader, Stamp};
+use records::BatchHeader;
 
 use super::{Handled, Log};
 use crate::aborted_writer::AbortedProgress;
@@ -77,39 +77,6 @@ impl Log {
         self.append_up_to(now, batches, u32::MAX)
     }
 
-    /// [`Log::append`] for one batch, which gets the fields of `stamp`.
-    ///
-    /// # Errors
-    /// See [`AppendError`].
-    #[inline(always)]
-    pub fn append_stamped(
-        &mut self,
-        now: Now,
-        batch: &Batch,
-        stamp: &Stamp,
-    ) -> Result<(), AppendError> {
-        self.check_accepting()?;
-        let stamped = batch.stamp(stamp);
-        let header = BatchHeader::read(&stamped);
-        check_size(&header, batch.size(), self.config.segment_bytes)?;
-        let bytes = BatchBytes { received: batch.bytes(), stamped: Some(&stamped) };
-        self.append_one(now, &header, bytes);
-        self.eviction.keep_cached(&self.segments);
-        Ok(())
-    }
-
-    /// [`Log::append_copied`] for one batch.
-    ///
-    /// # Errors
-    /// See [`AppendError`].
-    #[inline(always)]
-    pub fn append_one_copied(&mut self, now: Now, batch: &Batch) -> Result<(), AppendError> {
-        self.check_accepting()?;
-        check_size(batch.header(), batch.size(), u32::MAX)?;
-        self.append_one(now, batch.header(), BatchBytes { received: batch.bytes(), stamped: None });
-        Ok(())
-    }
-
     fn append_up_to(
         &mut self,
         now: Now,
@@ -129,7 +96,7 @@ impl Log {
     }
 
     #[inline(always)]
-    fn check_accepting(&self) -> Result<(), AppendError> {
+    pub(super) fn check_accepting(&self) -> Result<(), AppendError> {
         if self.lifecycle.is_idle() && self.appender.accepts_batches() {
             return Ok(());
         }
@@ -137,7 +104,26 @@ impl Log {
     }
 
     #[inline(never)]
-    fn append_one(&mut self, now: Now, header: &BatchHeader, batch: BatchBytes<'_>) {
+    pub(super) fn append_one(&mut self, now: Now, header: &BatchHeader, batch: BatchBytes<'_>) {
+        self.epochs.on_append(header.leader_epoch, header.base_offset);
+        let bytes = u32::try_from(batch.received.len()).expect("a segment is below 2 GB");
+        if self.segments.must_roll(now, &self.config, header, bytes) {
+            // A gap in copied batches stays inside a segment, where recovery expects no contiguity.
+            let fits = index::fits(self.end_offset(), header.last_offset());
+            self.roll(now, if fits { self.end_offset() } else { header.base_offset });
+        }
+        self.append_to_active(now, header, batch, bytes);
+    }
+
+    /// The epochs know the batch already, and it fits the active segment.
+    #[inline(never)]
+    pub(super) fn append_to_active(
+        &mut self,
+        now: Now,
+        header: &BatchHeader,
+        batch: BatchBytes<'_>,
+        bytes: u32,
+    ) {
         let end = self.end_offset();
         assert!(
             header.base_offset >= end && header.last_offset() >= header.base_offset,
@@ -146,13 +132,6 @@ impl Log {
             header.base_offset,
             header.last_offset()
         );
-        self.epochs.on_append(header.leader_epoch, header.base_offset);
-        let bytes = u32::try_from(batch.received.len()).expect("a segment is below 2 GB");
-        if self.segments.must_roll(now, &self.config, header, bytes) {
-            // A gap in copied batches stays inside a segment, where recovery expects no contiguity.
-            let fits = index::fits(end, header.last_offset());
-            self.roll(now, if fits { end } else { header.base_offset });
-        }
         let marker = if header.is_control() { &batch.records() } else { &NO_RECORDS };
         if let Some(aborted) = self.producers.append(self.expiry.date_ms(now), header, marker) {
             self.aborted.insert(aborted);
@@ -246,12 +225,6 @@ impl Log {
         Ok(())
     }
 
-    /// [`Log::on_file`] for a successful [write](crate::LogStep::is_write), with true in place of
-    /// [`LogEvent::Written`]. It declines, with false, if other events could follow.
-    pub fn try_complete_write(&mut self, out: &mut LogEffects) -> bool {
-        self.lifecycle.is_idle() && self.complete_write(out).is_some()
-    }
-
     pub(super) fn on_written(
         &mut self,
         result: IoResult<()>,
@@ -277,9 +250,17 @@ impl Log {
 
     /// Returns the new written end offset, unless no write is in flight.
     #[inline(always)]
-    fn complete_write(&mut self, out: &mut LogEffects) -> Option<Offset> {
+    pub(super) fn record_written(&mut self) -> Option<Offset> {
         let end_offset = self.appender.on_written(&mut self.segments)?;
+        assert!(end_offset <= self.end_offset(), "{} writes beyond its end", self.partition());
         self.producers.written(end_offset);
+        Some(end_offset)
+    }
+
+    /// [`Self::record_written`], and the work that has waited for the write.
+    #[inline(never)]
+    pub(super) fn complete_write(&mut self, out: &mut LogEffects) -> Option<Offset> {
+        let end_offset = self.record_written()?;
         self.assert_offsets();
         self.write_aborted(out);
         self.write_index(out);
@@ -602,11 +583,14 @@ impl Log {
     }
 }
 
+/// Returns the size of a batch that fits a segment.
 #[inline(always)]
-fn check_size(header: &BatchHeader, bytes: usize, segment_bytes: u32) -> Result<(), AppendError> {
+pub(super) fn check_size(
+    header: &BatchHeader,
+    bytes: usize,
+    segment_bytes: u32,
+) -> Result<u32, AppendError> {
     assert_eq!(header.batch_bytes(), Some(bytes), "the header has the length of its batch");
-    if bytes > segment_bytes as usize {
-        return Err(AppendError::TooLarge { bytes, segment_bytes });
-    }
-    Ok(())
+    let size = u32::try_from(bytes).ok().filter(|size| *size <= segment_bytes);
+    size.ok_or(AppendError::TooLarge { bytes, segment_bytes })
 }

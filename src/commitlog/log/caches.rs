@@ -42,12 +42,18 @@ impl Log {
 
     #[inline(always)]
     pub(crate) fn cache_bytes(&self) -> usize {
-        self.tail.memory_bytes() + self.segments.position_bytes() + self.searcher.index_bytes()
+        self.appended_cache_bytes() + self.searcher.index_bytes()
+    }
+
+    /// The memory of the caches that appends fill.
+    #[inline(always)]
+    pub(super) fn appended_cache_bytes(&self) -> usize {
+        self.tail.memory_bytes() + self.segments.position_bytes()
     }
 
     /// Keeps the positions of the newest batches, and the results that reads may be waiting for.
     #[inline(never)]
-    fn trim_caches(&mut self) {
+    pub(super) fn trim_caches(&mut self) {
         self.tail.clear();
         self.segments.drop_old_positions();
         self.searcher.drop_index_block();

@@ -19,13 +19,15 @@ const BYTES_PER_ABORT: usize = 128;
 /// A read of any size may cover this many abort markers.
 const ABORTS_MIN: usize = 16;
 
-/// The result of [`Log::read_at_end`].
+/// The result of [`crate::SteadyLog::read_at_end`].
 #[derive(Debug)]
 pub enum EndRead {
     /// The reader has all records.
     Nothing,
     /// One cached batch within the limit, which ends at `up_to`.
     Batch(Bytes),
+    /// Several such batches, and their size.
+    Batches(Vec<Part>, u32),
     /// It takes [`Log::read`] or [`Log::read_committed`].
     NeedsPlan,
 }
@@ -45,24 +47,25 @@ impl Log {
         self.read_records(ReadRequest { up_to, ..request }, out)
     }
 
-    /// The short path of a reader that keeps up.
     #[inline(always)]
-    pub fn read_at_end(&mut self, request: &ReadRequest, is_committed: bool) -> EndRead {
+    pub(super) fn read_at_end(&mut self, request: &ReadRequest, is_committed: bool) -> EndRead {
         let Ok(up_to) = self.start_read(request) else { return EndRead::NeedsPlan };
         if request.offset >= up_to {
             return EndRead::Nothing;
         }
-        let Some(batch) = self.tail.only_batch(request.offset, up_to) else {
-            return EndRead::NeedsPlan;
-        };
-        let is_whole = up_to == request.up_to && batch.len() <= request.bytes_max as usize;
-        if !is_whole
+        if up_to < request.up_to
             || (is_committed && self.aborted.overlapping(request.offset, up_to).next().is_some())
         {
             return EndRead::NeedsPlan;
         }
         self.cache_allowance.on_read();
-        EndRead::Batch(batch.clone())
+        match self.tail.only_batch(request.offset, up_to) {
+            Some(it) if it.len() <= request.bytes_max as usize => EndRead::Batch(it.clone()),
+            _ => match self.tail.all_batches(request.offset, up_to, request.bytes_max) {
+                Some((parts, bytes)) => EndRead::Batches(parts, bytes),
+                None => EndRead::NeedsPlan,
+            },
+        }
     }
 
     /// Checks the offset, and notes that the log has a reader. Returns where the read must end.

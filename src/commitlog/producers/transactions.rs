@@ -77,6 +77,11 @@ impl Transactions {
         Ok(transactions)
     }
 
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.ended.is_empty()
+    }
+
     pub(super) fn open_count(&self) -> usize {
         self.open.len()
     }
@@ -99,7 +104,7 @@ impl Transactions {
     /// Those with earlier markers are forgotten.
     #[inline]
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
-        if self.open.is_empty() && self.ended.is_empty() { None } else { self.find_unstable(up_to) }
+        if self.is_empty() { None } else { self.find_unstable(up_to) }
     }
 
     fn find_unstable(&mut self, up_to: Offset) -> Option<Offset> {

@@ -103,7 +103,7 @@ fn a_kill_after_any_effect_leaves_what_a_full_scan_finds() {
         let mut bench = Bench::create(config.clone());
         let mut written = 0;
         for (index, batch) in batches.iter().enumerate() {
-            bench.log.append_one_copied(bench.now, batch).unwrap();
+            bench.log.append_copied(bench.now, &[crate::AppendBatch::copied(batch)]).unwrap();
             if random.chance(15) {
                 bench.log.write_checkpoint(bench.log.written_end_offset(), &mut bench.out);
                 bench.at_every_step(|_, it| assert_equals_full_scan(&it, &config, &batches));

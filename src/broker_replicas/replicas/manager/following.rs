@@ -73,6 +73,7 @@ impl StreamedLogs for ReplicaManager {
         self.storage.confirmation_deadline()
     }
 
+    #[inline(always)]
     fn acknowledgement(
         &self,
         key: PartitionKey,
@@ -89,6 +90,7 @@ impl StreamedLogs for ReplicaManager {
         self.is_storing(key, Offset(-1))
     }
 
+    #[inline(always)]
     fn is_storing(&self, key: PartitionKey, end: Offset) -> bool {
         let logs = self.logs();
         logs.find(key).is_some_and(|token| {
@@ -99,6 +101,7 @@ impl StreamedLogs for ReplicaManager {
         })
     }
 
+    #[inline(always)]
     fn on_streamed(
         &mut self,
         cx: &mut Context<'_>,
@@ -122,11 +125,11 @@ impl ReplicaManager {
     ) -> Result<Option<Offset>, String> {
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
         let action = self.followers.apply(cx, logs, partition, token, data);
-        let end = logs[token].end_offset();
+        let (end, drain) = (logs[token].end_offset(), partition.drain);
         let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
         let end = action.is_none().then_some(end);
         match action {
-            None if self.partitions[token].drain == Drain::AwaitingOutcomes => {
+            None if drain == Drain::AwaitingOutcomes => {
                 self.on_log_changed(token, LogChange::Any);
                 self.acknowledge_committed(cx, token);
             }

@@ -65,15 +65,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns whether the follower is in the ISR and at the log end of all these partitions, and
-    /// knows that the records of earlier leaders are committed.
+    /// Returns whether the follower is in the ISR of all these partitions, and knows that the
+    /// records of earlier leaders are committed.
     pub(super) fn record_progress(
         &mut self,
         cx: &mut Context<'_>,
         by: Follower,
         parts: &[FetchPartition],
     ) -> bool {
-        let mut level = 0;
+        let mut settled = 0;
         for part in parts {
             let Some(token) = self.logs().find(part.key) else { continue };
             let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
@@ -88,7 +88,7 @@ impl ReplicaManager {
             let is_settled = partition
                 .followers()
                 .is_some_and(|it| it.is_in_isr(by.node) && part.high_watermark >= it.epoch_start());
-            level += usize::from(is_settled && part.offset == log.written_end_offset());
+            settled += usize::from(is_settled);
             if has_regressed || self.operations.has_deletions() {
                 if has_regressed {
                     // A late request from a closed connection. The follower's session corrects it.
@@ -103,7 +103,7 @@ impl ReplicaManager {
                 self.advance(cx, token);
             }
         }
-        level == parts.len()
+        settled == parts.len()
     }
 
     #[inline]

@@ -12,6 +12,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 0 } else 
 pub(super) enum LogChange {
     /// Records, offsets, leadership or anything else that a read can see.
     Any,
+    /// A leader has written records, which only its followers may read.
+    Written,
     /// Only the high watermark, for which most followers do not wait.
     HighWatermark,
     /// A lookup has ended. A Fetch that waits for it is retried by its ticket instead.
@@ -25,6 +27,7 @@ impl ReplicaManager {
         self.share_feed.wake(token);
         match change {
             LogChange::Any => self.subscriptions.wake_log(&mut self.partitions, token),
+            LogChange::Written => self.subscriptions.on_written(&mut self.partitions, token),
             LogChange::HighWatermark => {
                 self.subscriptions.on_high_watermark(&mut self.partitions, token)
             }

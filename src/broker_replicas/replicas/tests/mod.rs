@@ -5,6 +5,7 @@ mod flushes;
 mod remote;
 mod sessions;
 mod shard_moves;
+mod steady_logs;
 mod tier_logs;
 mod transactions;
 mod wake_ups;

@@ -25,7 +25,7 @@ fn in_session(FetchParams { partitions, mode, .. }: FetchParams) -> Request {
     let partition = SessionPartition { part: partitions[0], rank: 0, known };
     Request::Session(SessionFetch {
         session: 1,
-        changes: vec![(SessionSlot(0), Some(partition))],
+        changes: vec![(SessionSlot::new(0), Some(partition))],
         mode,
         cause: ReadCause::Arrival,
         bytes_min: 1,

@@ -53,7 +53,7 @@ impl Fixture {
                 ..params.partitions[0]
             };
             let known = Some(SentOffsets { high_watermark: offset, log_start: Offset(0) });
-            (SessionSlot(rank), Some(SessionPartition { part, rank, known }))
+            (SessionSlot::new(rank), Some(SessionPartition { part, rank, known }))
         });
         let follower = Follower { node: NodeId(2), broker_epoch: 1, awaits_high_watermark: false };
         let mut fetch = SessionFetch {
@@ -100,7 +100,7 @@ fn a_fetch_visits_only_partitions_with_changes() {
     assert_eq!(test.active(), 0);
     test.produce(42, 0, batch(b"a"));
     let [(slot, fetched)] = test.report().unwrap().partitions.try_into().unwrap();
-    assert_eq!((slot.0, fetched.bytes as usize, test.active()), (42, batch(b"a").len(), 1));
+    assert_eq!((slot.id, fetched.bytes as usize, test.active()), (42, batch(b"a").len(), 1));
     test.produce(42, 0, batch(b"b"));
     assert!(test.report().is_none(), "one update is enough");
     test.follow([(42, 2)]);
@@ -255,7 +255,7 @@ fn a_log_that_is_opening_does_not_delay_a_followers_other_partitions() {
     test.replicas.update_partition(&mut test.shard.cx(), key(1), &state(&[1, 2], 1, 1));
     test.follow([(1, 0)]);
     let Some((_, Reply::Session(Some(report)))) = test.shard.reply() else { panic!("no reply") };
-    let errors = Vec::from_iter(report.partitions.iter().map(|(slot, it)| (slot.0, it.error)));
+    let errors = Vec::from_iter(report.partitions.iter().map(|(slot, it)| (slot.id, it.error)));
     assert_eq!(errors, [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER)]);
 }
 
@@ -294,4 +294,79 @@ fn a_new_byte_limit_applies_without_a_read_of_idle_partitions() {
     assert!(test.replicas.take_work().all(|(_, work)| work == 0));
     test.produce(0, 0, batch(b"a"));
     assert!(test.report().unwrap().partitions[0].1.exceeds_limit);
+}
+
+#[test]
+fn a_consumer_reads_a_batch_once() {
+    let mut test = Fixture::followed(1);
+    let consume = |test: &mut Fixture, offset| {
+        test.follow_with([(0, offset)], |it| (it.session, it.mode.follower) = (SESSION + 1, None));
+        test.report().unwrap().is_quiet
+    };
+    let active = |test: &Fixture| {
+        let id = SubscriptionId { home: ME, session: SESSION + 1 };
+        test.replicas.subscriptions().active(id).count()
+    };
+    assert!(consume(&mut test, 0));
+    test.produce(0, 0, batch(b"a"));
+    test.turn();
+    assert_eq!((test.active(), active(&test)), (1, 0), "only the follower may read it");
+    test.follow([(0, 1)]);
+    assert_eq!(test.report().unwrap().partitions[0].1.bytes as usize, batch(b"a").len());
+    test.replicas.take_work().for_each(drop);
+    assert!(consume(&mut test, 1));
+    assert_eq!((active(&test), test.replicas.take_work().count()), (0, 0));
+}
+
+#[test]
+fn partitions_are_read_by_rank_only_if_their_records_exceed_the_limit() {
+    let size = batch(b"a").len() as u32;
+    for (bytes_max, expected) in [(4 * size, &[2, 0, 1][..]), (2 * size, &[0, 1]), (1, &[0])] {
+        let mut test = Fixture::followed(3);
+        test.follow_with([], |fetch| fetch.mode.bytes_max = bytes_max);
+        [2, 0, 1].into_iter().for_each(|index| test.produce(index, 0, batch(b"a")));
+        let served = test.report().unwrap().partitions.into_iter().filter(|it| it.1.bytes > 0);
+        assert_eq!(Vec::from_iter(served.map(|(slot, _)| slot.id)), expected, "{bytes_max}");
+    }
+}
+
+#[test]
+fn a_client_that_does_not_read_stops_watching_and_misses_nothing() {
+    let mut test = Fixture::followed(1);
+    for watchers in [1, 1, 0, 0] {
+        test.produce(0, 0, batch(b"a"));
+        test.run();
+        assert_eq!(test.replicas.subscriptions().size().1, watchers);
+    }
+    test.follow([(0, 1)]);
+    let [(_, fetched)] = test.report().unwrap().partitions.try_into().unwrap();
+    assert_eq!((fetched.parts.len(), fetched.next_offset), (3, Offset(4)));
+    assert_eq!(test.replicas.subscriptions().size().1, 1);
+}
+
+#[test]
+fn a_partition_that_is_removed_and_added_again_is_reported_once() {
+    let mut test = Fixture::followed(1);
+    test.produce(0, 0, batch(b"a"));
+    test.run();
+    test.follow_with([(0, 0), (0, 0)], |fetch| fetch.changes[0].1 = None);
+    assert_eq!(test.report().unwrap().partitions.len(), 1);
+}
+
+#[test]
+fn a_repeated_position_is_recorded_once_per_hundredth_of_the_lag_time() {
+    for (repeated_ms, shrinks) in [(100_299, true), (100_300, false)] {
+        let mut test = Fixture::followed(1);
+        let follow = |test: &mut Fixture, ms| {
+            test.set_time(ms);
+            test.follow_with([(0, 0)], |fetch| fetch.changes[0].1.as_mut().unwrap().known = None);
+        };
+        follow(&mut test, 100_000);
+        follow(&mut test, repeated_ms);
+        test.produce(0, 0, batch(b"a"));
+        test.run();
+        test.set_time(130_200);
+        test.replicas.shrink_isrs(&mut test.shard.cx());
+        assert_eq!(test.replicas.has_isr_changes(), shrinks, "{repeated_ms}");
+    }
 }

@@ -31,7 +31,7 @@ struct Logs {
 impl FollowerLogs for Logs {
     fn position(&self, wanted: PartitionKey) -> Option<FollowerPosition> {
         self.visits.set(self.visits.get() + 1);
-        (!self.is_flushing || wanted != key(0)).then(|| position(0))
+        (!self.is_flushing || wanted != key(0)).then(|| self.streamed.unwrap_or(position(0)))
     }
 
     fn is_open(&self, _: PartitionKey) -> bool {
@@ -483,6 +483,7 @@ fn a_replica_that_arrives_from_another_shard_waits_for_admission_only_outside_th
 fn a_stream_acknowledges_a_new_log_start_offset_but_no_high_watermark() {
     let Harness { mut fixture, mut logs, .. } = Harness::new(0);
     let (mut stream, mut session) = (Stream::new(0), FetchSession::default());
+    logs.streamed = Some(position(3));
     let mut stale = StaleKeys::default();
     stale.insert(key(0));
     stream.update(&mut session, &mut stale, |_| true, &logs);
@@ -491,8 +492,7 @@ fn a_stream_acknowledges_a_new_log_start_offset_but_no_high_watermark() {
         let [high_watermark, log_start] = offsets.map(Offset);
         let data = LeaderData { records: Bytes::new(), high_watermark, log_start, diverging: None };
         stream.on_response(Instant::ZERO, 0, 0, FLUSH_WAIT_MAX);
-        stream.apply(&mut fixture.cx(), &mut logs, key(0), &data).unwrap();
-        stream.await_storing(key(0));
+        assert_eq!(stream.apply(&mut fixture.cx(), &mut logs, key(0), &data), None);
         stream.poll(&logs, &mut stale);
         assert_eq!(stream.next_request_at(None), Some(Instant::ZERO), "it confirms the response");
         assert_eq!(stream.update(&mut session, &mut stale, |_| true, &logs), Some(true));

@@ -306,7 +306,7 @@ impl Leader {
     }
 
     pub(super) fn on_read(&mut self, logs: &ShareLogs<'_>, result: IoResult<Bytes>) {
-        self.reader.on_read(logs.get(self.log).map(|log| &**log), result);
+        self.reader.on_read(logs.get(self.log).map(|log| &***log), result);
     }
 
     /// The bytes that a fetch would find, counted up to `enough`. An error is enough, and so are

@@ -399,7 +399,7 @@ mod tests {
     fn changes(session: &mut Session) -> Vec<(u64, Option<i64>)> {
         session.route(|key| Ok((broker_replicas::fixture::key(key.partition), ShardId(0))));
         let changes = session.take_changes(ShardId(0), Vec::new()).into_iter();
-        changes.map(|(slot, it)| (slot.0, it.map(|it| it.part.offset.0))).collect()
+        changes.map(|(slot, it)| (slot.id, it.map(|it| it.part.offset.0))).collect()
     }
 
     fn with_slots(slots: usize) -> Sessions {
@@ -432,7 +432,7 @@ mod tests {
     #[test]
     fn only_news_is_told_and_the_busy_go_last() {
         let (mut sessions, id) = with_session(1);
-        let (session, [first, second]) = (sessions.get(id).unwrap(), [1, 2].map(SessionSlot));
+        let (session, [first, second]) = (sessions.get(id).unwrap(), [1, 2].map(SessionSlot::new));
         let failed = Fetched::rejected(ErrorCode::KAFKA_STORAGE_ERROR);
         assert_eq!(session.include(first, &read(5, 0, 0), false), None);
         assert_eq!(session.include(first, &read(6, 0, 0), false), Some(&key(0)));
@@ -514,7 +514,11 @@ mod tests {
             let id =
                 sessions.create(false, Consumer, vec![(key(0), position, sent)], Instant::ZERO);
             assert_eq!(
-                sessions.get(id).unwrap().include(SessionSlot(1), &read(5, 2, 0), false).is_some(),
+                sessions
+                    .get(id)
+                    .unwrap()
+                    .include(SessionSlot::new(1), &read(5, 2, 0), false)
+                    .is_some(),
                 is_repeated,
                 "{position:?}"
             );

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use acl::Caller;
 use base::{
-    Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Spares, Token, Uuid,
+    Bookmark, Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Spares, Token,
+    Uuid,
 };
 use broker_codecs::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
 use protocol::ErrorCode;
@@ -32,8 +33,11 @@ type Change = (SessionSlot, Option<SessionPartition>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    entries: RecentMap<SessionSlot, Entry>,
-    slots: SortedMap<FetchKey, SessionSlot>,
+    /// By [`SessionSlot::id`].
+    entries: RecentMap<u64, Entry>,
+    slots: SortedMap<FetchKey, u64>,
+    /// The names that the topic ids of partitions had, once those topics are deleted.
+    deleted_names: Map<u64, Arc<str>>,
     /// The index of each key in `entries`.
     hints: Hints,
     /// How many partitions the requests of an implicit session have listed in all.
@@ -43,7 +47,7 @@ pub(crate) struct Session {
     /// The sum of its partitions' weights.
     weight: usize,
     /// Partitions that the next request routes. It may also list forgotten ones.
-    changed: Vec<SessionSlot>,
+    changed: Vec<Bookmark<u64>>,
     /// The shards that have a subscription, in ascending order.
     owners: Vec<Owner>,
     /// The latest request, which may have ended.
@@ -72,10 +76,12 @@ struct Entry {
     /// The [`Session::route_generation`] in which it was last routed.
     routed_in: u64,
     is_changed: bool,
-    /// The name that its topic id had, once that topic is deleted.
-    deleted_name: Option<Arc<str>>,
+    /// See [`SessionSlot::owner_index`].
+    owner_index: u32,
     streamed: Streamed,
 }
+
+const _: () = assert!(size_of::<(u64, Entry)>() <= 192, "an entry fits three cache lines");
 
 /// What a stream has sent of a partition since it was added or restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +129,7 @@ impl Session {
         let index = self.find_or_add(key, position, sent);
         let (slot, entry) = self.entries.at(index).expect("it was just found");
         entry.position = position;
-        entry.mark_changed(slot, &mut self.changed);
+        entry.mark_changed(Bookmark { key: slot, index: index as u32 }, &mut self.changed);
     }
 
     /// The partition's index in `entries`.
@@ -160,10 +166,9 @@ impl Session {
 
     fn add(&mut self, key: FetchKey, position: FetchPosition, sent: Option<SentOffsets>) {
         self.counter += 1;
-        let (slot, rank) = (SessionSlot(self.counter), self.counter);
+        let (slot, rank) = (self.counter, self.counter);
         self.slots.insert(key.clone(), slot);
         self.weight += weight_of(&key);
-        let (route, routed_in, deleted_name) = (None, 0, None);
         let entry = Entry {
             key,
             position,
@@ -171,53 +176,54 @@ impl Session {
             sent_stable_offset: Offset(-1),
             listed_as: 0,
             rank,
-            route,
-            routed_in,
+            route: None,
+            routed_in: 0,
             is_changed: true,
-            deleted_name,
+            owner_index: 0,
             streamed: Streamed::Nothing,
         };
         self.entries.insert(slot, entry);
-        self.changed.push(slot);
+        self.changed.push(self.entries.bookmark(slot));
     }
 
     pub(super) fn forget(&mut self, key: &FetchKey) {
         let Some(slot) = self.slots.remove(key) else { return };
         self.weight -= weight_of(key);
+        self.deleted_names.remove(&slot);
         if let Some((_, shard)) = self.entries.remove(&slot).and_then(|entry| entry.route) {
-            owner(&mut self.owners, shard).changes.push((slot, None));
+            owner(&mut self.owners, shard).changes.push((SessionSlot::new(slot), None));
         }
         if self.entries.len() < self.changed.capacity() / 4 {
-            self.changed.retain(|slot| self.entries.contains_key(slot));
+            self.changed.retain(|slot| self.entries.contains_key(&slot.key));
+            self.deleted_names.shrink_to_fit();
             self.changed.shrink_to_fit();
             self.hints.fit(self.entries.len());
         }
     }
 
     pub(crate) fn key(&self, slot: SessionSlot) -> Option<&FetchKey> {
-        self.entries.get(&slot).map(|entry| &entry.key)
+        self.entries.marked(&slot.on_home()).map(|entry| &entry.key)
     }
 
     pub(super) fn name_deleted(&mut self, names: &Map<Uuid, Arc<str>>) {
-        for entry in self.entries.values_mut() {
+        for (slot, entry) in self.entries.iter() {
             if let TopicKey::Id(id) = &entry.key.topic
                 && let Some(name) = names.get(id)
             {
-                entry.deleted_name = Some(Arc::clone(name));
+                self.deleted_names.insert(*slot, Arc::clone(name));
             }
         }
     }
 
     /// The partition by name, if its topic was deleted while it was in the session.
     pub(crate) fn deleted_key(&self, slot: SessionSlot) -> Option<FetchKey> {
-        let entry = self.entries.get(&slot)?;
-        let topic = TopicKey::Name(entry.deleted_name.clone()?);
-        Some(FetchKey { topic, partition: entry.key.partition })
+        let topic = TopicKey::Name(Arc::clone(self.deleted_names.get(&slot.id)?));
+        Some(FetchKey { topic, partition: self.key(slot)?.partition })
     }
 
-    /// Partitions are served in ascending order of rank.
+    /// See [`SessionPartition::rank`].
     pub(crate) fn rank(&self, slot: SessionSlot) -> Option<u64> {
-        self.entries.get(&slot).map(|entry| entry.rank)
+        self.entries.marked(&slot.on_home()).map(|entry| entry.rank)
     }
 
     /// Returns the partition's key if the response must include this result, and records it as
@@ -240,7 +246,9 @@ impl Session {
         fetched: &Fetched,
         is_streamed: bool,
     ) -> Option<&Entry> {
-        let entry = self.entries.get_mut(&slot)?;
+        let mut mark = slot.on_home();
+        let entry = self.entries.marked_mut(&mut mark)?;
+        entry.owner_index = slot.owner_index;
         if is_streamed {
             entry.advance(fetched);
         }
@@ -248,7 +256,7 @@ impl Session {
             return None;
         }
         (entry.sent, entry.sent_stable_offset) = (fetched.offsets(), fetched.last_stable_offset);
-        entry.mark_changed(slot, &mut self.changed);
+        entry.mark_changed(mark, &mut self.changed);
         if fetched.bytes > 0 {
             self.counter += 1;
             entry.rank = self.counter;
@@ -293,7 +301,7 @@ impl Session {
             }
             if entry.position != position {
                 entry.position = position;
-                entry.mark_changed(slot, &mut self.changed);
+                entry.mark_changed(Bookmark { key: slot, index: index as u32 }, &mut self.changed);
             }
             // Without earlier offsets the owner reports the partition, which replaces its state.
             if let Some(SentOffsets { high_watermark, log_start }) = entry.sent {
@@ -351,8 +359,8 @@ impl Session {
         } else {
             (self.mode, self.authority) = (Some(mode.clone()), authority);
             self.expire_routes();
-            for (slot, entry) in self.entries.iter_mut() {
-                entry.mark_changed(*slot, &mut self.changed);
+            for (index, (&key, entry)) in (0..).zip(self.entries.iter_mut()) {
+                entry.mark_changed(Bookmark { key, index }, &mut self.changed);
             }
         }
     }
@@ -371,14 +379,26 @@ impl Session {
     /// Lets [`Self::route`] locate a partition again. Returns false if it is with `owner` already.
     pub(crate) fn follow_move(&mut self, slot: SessionSlot, owner: ShardId) -> bool {
         let is_elsewhere = |entry: &&mut Entry| entry.route.is_some_and(|(_, old)| old != owner);
-        let Some(entry) = self.entries.get_mut(&slot).filter(is_elsewhere) else { return false };
-        entry.mark_changed(slot, &mut self.changed);
+        let Some(entry) = self.entries.get_mut(&slot.id).filter(is_elsewhere) else { return false };
+        entry.mark_changed(slot.on_home(), &mut self.changed);
         self.expire_routes();
         true
     }
 
     pub(crate) fn request(&self) -> Option<Token> {
         self.request
+    }
+
+    /// Gives the only owner a spare list with room for all changes. Those of several are short.
+    #[inline]
+    pub(crate) fn reserve_changes(&mut self, spares: &mut Spares<Change>) {
+        if let [Owner { changes, .. }] = &mut self.owners[..]
+            && changes.is_empty()
+            && changes.capacity() < self.changed.len()
+        {
+            let smaller = std::mem::replace(changes, spares.take_for(self.changed.len()));
+            spares.recycle(smaller);
+        }
     }
 
     /// Queues the changed partitions for their owners, and returns those that have no route. The
@@ -388,8 +408,14 @@ impl Session {
         locate: impl Fn(&FetchKey) -> Route,
     ) -> Vec<(SessionSlot, Fetched)> {
         let mut rejected = Vec::new();
-        for &slot in &self.changed {
-            let Some(entry) = self.entries.get_mut(&slot) else { continue };
+        let share = self.changed.len().checked_div(self.owners.len()).unwrap_or(0);
+        for mark in &mut self.changed {
+            let Some(entry) = self.entries.marked_mut(mark) else { continue };
+            let slot = SessionSlot {
+                id: mark.key,
+                home_index: mark.index,
+                owner_index: entry.owner_index,
+            };
             if entry.streamed == Streamed::Failure {
                 if let Some((_, old)) = entry.route.take() {
                     owner(&mut self.owners, old).changes.push((slot, None));
@@ -408,7 +434,6 @@ impl Session {
                 }
             }
             if let Some((key, shard)) = entry.route {
-                let share = self.changed.len().checked_div(self.owners.len()).unwrap_or(0);
                 let changes = &mut owner(&mut self.owners, shard).changes;
                 if changes.len() == changes.capacity() {
                     changes.reserve(share);
@@ -418,7 +443,7 @@ impl Session {
             }
         }
         self.changed.clear();
-        self.changed.extend(rejected.iter().map(|(slot, _)| *slot));
+        self.changed.extend(rejected.iter().map(|(slot, _)| slot.on_home()));
         rejected
     }
 
@@ -527,7 +552,7 @@ impl Entry {
         })
     }
 
-    fn mark_changed(&mut self, slot: SessionSlot, changed: &mut Vec<SessionSlot>) {
+    fn mark_changed(&mut self, slot: Bookmark<u64>, changed: &mut Vec<Bookmark<u64>>) {
         if !std::mem::replace(&mut self.is_changed, true) {
             changed.push(slot);
         }

@@ -13,9 +13,6 @@ use crate::handlers::fetch_sessions::{Changes, Session, SessionError};
 use crate::handlers::pending_fetch::OwnerState::{Awaited, Outdated, Updated};
 use crate::handlers::pending_fetch::{Delivery, IncrementalFetch, Wait};
 
-/// How often per `replica.lag.time.max.ms` a quiet owner is told that a follower still fetches.
-const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
-
 pub(super) type Results = Vec<(SessionSlot, Fetched)>;
 
 pub(super) fn start(
@@ -30,6 +27,9 @@ pub(super) fn start(
     let authority =
         exchange.has_authorizer().then(|| (exchange.caller(), exchange.access().version()));
     let (request, mut fetch) = (exchange.id(), exchange.caches.spare_fetches.states.take());
+    if let Some(session) = exchange.caches.sessions.get(id) {
+        session.reserve_changes(&mut exchange.cx.mail.spares.session_changes);
+    }
     let (sessions, cx, access) = exchange.sessions();
     let session = sessions.get(id).expect("the session was just opened");
     if session.window.is_stream() && (received.is_none() || session.window.is_overrun()) {
@@ -69,10 +69,8 @@ fn notification_interval(exchange: &Exchange<'_>, mode: &FetchMode, wait: Wait) 
         // The update about an acknowledged record may still be on its way.
         Duration::ZERO
     } else if mode.follower.is_some() {
-        let lag_ms = u64::try_from(exchange.cx.setup.config.simple.replica_lag_time_max_ms);
-        let interval = lag_ms.unwrap_or(0).saturating_mul(1_000_000 / NOTIFICATIONS_PER_LAG_TIME);
         // Quiet owners also hold back a follower's new offsets.
-        Duration::from_nanos(interval).min(wait.until.since(exchange.cx.now.mono))
+        exchange.cx.setup.repeated_fetch_interval().min(wait.until.since(exchange.cx.now.mono))
     } else {
         Duration::MAX
     }
@@ -322,15 +320,13 @@ impl IncrementalFetch {
         self.recycle(exchange.caches);
     }
 
-    /// Takes all results, in the order in which they are served.
+    /// Takes all results. They are sorted only if their order decides which records are sent.
     #[inline(always)]
     fn merge_reports(&mut self, exchange: &mut Exchange<'_>) -> Results {
         if self.delivery.stays_open() {
             self.owners.set(self.reports.iter().map(|(owner, _)| *owner), Outdated);
         }
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
-        // One report is in order already.
-        let sorted = results.len();
         results.reserve(self.reports.iter().map(|(_, report)| report.len()).sum());
         while let Some((_, mut report)) = self.reports.pop() {
             results.append(&mut report);
@@ -339,8 +335,12 @@ impl IncrementalFetch {
         if !self.rejected.is_empty() || results.iter().any(|(_, it)| it.error.is_error()) {
             self.add_errors(exchange, &mut results);
         }
-        if results.len() > sorted {
-            let session = current(exchange, self.session);
+        let session = current(exchange, self.session);
+        let room = self.mode.bytes_max.saturating_sub(session.window.bytes().unwrap_or(0));
+        let left = results.iter().try_fold(room, |room, (_, fetched)| {
+            room.checked_sub(fetched.bytes).filter(|_| !fetched.exceeds_limit)
+        });
+        if left.is_none() {
             results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
         }
         results

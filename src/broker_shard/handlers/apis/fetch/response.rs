@@ -18,8 +18,7 @@ pub(super) fn start(
     read_committed: bool,
     capacity: usize,
 ) -> FetchResults {
-    let mut partitions = exchange.caches.spare_fetches.results.take();
-    partitions.reserve(capacity);
+    let partitions = exchange.caches.spare_fetches.results.take_for(capacity);
     FetchResults { session_id, read_committed, partitions }
 }
 
