@@ -6,8 +6,8 @@ use base::{Map, TopicId};
 use metadata::{Image, SharedMap, TopicChange};
 use telemetry::{TopicCounters, TopicReport};
 
-/// Topics with counters of their own. Those that have had no traffic get only half of the entries.
-const TOPICS_MAX: usize = 20_000;
+/// With this many entries, only a topic that has traffic gets one.
+const IDLE_TOPICS_MAX: usize = 10_000;
 
 /// Only topics of the metadata get an entry, so requests for other names cannot grow it.
 ///
@@ -16,22 +16,22 @@ const TOPICS_MAX: usize = 20_000;
 #[derive(Debug)]
 pub(crate) struct TopicTraffic {
     topics: SharedMap<TopicId, TopicReport>,
-    topics_max: usize,
+    idle_topics_max: usize,
     /// The traffic since the last report, which is in neither `topics` nor `total` yet.
     recent: Map<TopicId, TopicCounters>,
-    /// Includes unknown, excess and deleted topics, so it never falls.
+    /// Includes unknown and deleted topics, so it never falls.
     total: TopicCounters,
 }
 
 impl Default for TopicTraffic {
     fn default() -> Self {
         let (topics, recent, total) = Default::default();
-        Self { topics, topics_max: TOPICS_MAX, recent, total }
+        Self { topics, idle_topics_max: IDLE_TOPICS_MAX, recent, total }
     }
 }
 
 impl TopicTraffic {
-    /// Adds to a topic's counters. An unknown or excess topic counts only in the total.
+    /// Adds to a topic's counters. An unknown topic counts only in the total.
     pub(crate) fn add(&mut self, image: Option<&Image>, topic: TopicId, counters: TopicCounters) {
         let has_traffic = counters != TopicCounters::default();
         if let Some(recent) = self.recent.get_mut(&topic) {
@@ -68,8 +68,7 @@ impl TopicTraffic {
         if self.topics.contains_key(&topic) {
             return true;
         }
-        let limit = if has_traffic { self.topics_max } else { self.topics_max / 2 };
-        let image = image.filter(|_| self.topics.len() < limit);
+        let image = image.filter(|_| has_traffic || self.topics.len() < self.idle_topics_max);
         let Some(name) = image.and_then(|image| image.topic_name(topic)) else { return false };
         let (name, counters) = (Arc::clone(name), TopicCounters::default());
         self.topics.insert(topic, TopicReport { name, counters });
@@ -95,9 +94,8 @@ mod tests {
     }
 
     #[test]
-    fn unknown_excess_and_deleted_topics_stay_in_the_sum() {
+    fn unknown_and_deleted_topics_stay_in_the_sum() {
         let (old, mut traffic) = (image(&[1, 2]), TopicTraffic::default());
-        traffic.topics_max = 1;
         for (id, bytes_in) in [(9, 1), (1, 10), (2, 100), (1, 1000)] {
             traffic.add(
                 Some(&old),
@@ -107,21 +105,24 @@ mod tests {
         }
         let (topics, total) = traffic.report();
         let topics: Vec<_> = topics.values().map(|it| (&*it.name, it.counters.bytes_in)).collect();
-        assert_eq!((topics, total.bytes_in), (vec![("t1", 1010)], 1111));
+        assert_eq!((topics, total.bytes_in), (vec![("t1", 1010), ("t2", 100)], 1111));
         traffic.on_metadata(&old, &Image::default());
         let (topics, total) = traffic.report();
         assert_eq!((topics.len(), total.bytes_in), (0, 1111));
     }
 
     #[test]
-    fn topics_without_traffic_leave_room_for_others() {
-        let (image, mut traffic) = (image(&[1, 2, 3]), TopicTraffic::default());
-        traffic.topics_max = 2;
-        for (id, bytes_in) in [(1, 0), (2, 0), (3, 1)] {
+    fn only_topics_without_traffic_are_omitted() {
+        let (image, mut traffic) = (image(&[1, 2, 3, 4]), TopicTraffic::default());
+        traffic.idle_topics_max = 1;
+        for (id, bytes_in) in [(1, 0), (2, 0), (3, 1), (4, 1)] {
             let counters = TopicCounters { bytes_in, ..Default::default() };
             traffic.add(Some(&image), Uuid([id; 16]), counters);
         }
-        assert_eq!(Vec::from_iter(traffic.report().0.values().map(|it| &*it.name)), ["t1", "t3"]);
+        assert_eq!(
+            Vec::from_iter(traffic.report().0.values().map(|it| &*it.name)),
+            ["t1", "t3", "t4"]
+        );
     }
 
     #[test]

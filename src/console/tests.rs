@@ -570,7 +570,7 @@ fn series_and_lists_are_bounded() {
         add_topics(data, (0..TOPICS_MAX + 1).map(topic));
         data.partitions = (0..PARTITIONS_MAX as i32 + 2).map(replica).collect();
         data.groups.listed = (0..GROUPS_MAX + 3).map(|id| group(&format!("{id}"), 0..5)).collect();
-        data.partitions_omitted = 10;
+        data.partitions.last_mut().unwrap().size_bytes = 1 << 40;
     });
     let metrics = body("/metrics", &sample, &History::default());
     for (prefix, limit) in [
@@ -588,7 +588,8 @@ fn series_and_lists_are_bounded() {
             "kafka_server_brokertopicmetrics_messagesin_total 10001",
             // No shard lists the hosted topic `t`.
             r#"corelane_metrics_omitted{kind="topic"} 2"#,
-            r#"corelane_metrics_omitted{kind="partition"} 12"#,
+            r#"corelane_metrics_omitted{kind="partition"} 2"#,
+            r#"kafka_log_log_size{topic="t",partition="20001"} 1099511627776"#,
             r#"corelane_metrics_omitted{kind="group"} 3"#,
             r#"corelane_metrics_omitted{kind="offset"} 5015"#,
         ],

@@ -43,8 +43,6 @@ pub struct DataReport {
     pub producer_ids: crate::ProducerIdUsage,
     /// Its replicas whose logs are open.
     pub partitions: Vec<PartitionReport>,
-    /// Replicas beyond the limit of that list.
-    pub partitions_omitted: u64,
     /// Its share sessions and the share partitions that it leads.
     pub share_partitions: SharePartitionsReport,
     /// The share partitions that it leads, up to a limit. Those that are idle come last.

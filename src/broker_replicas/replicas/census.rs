@@ -12,8 +12,6 @@ use crate::logs::{LogSet, ManagedLog};
 
 /// Replicas that one turn visits.
 const REPLICAS_PER_SLICE: Tunable = Tunable::new("reported replicas", 1, 128);
-/// Replicas that a report lists.
-const LISTED_MAX: usize = 50_000;
 /// A transaction is late this long after `transaction.max.timeout.ms` (KIP-664).
 const LATE_TRANSACTION_MARGIN_MS: i64 = 300_000;
 
@@ -109,10 +107,6 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
     }
     let size_bytes = log.size_bytes();
     counts.size_bytes += size_bytes;
-    if report.partitions.len() == LISTED_MAX {
-        report.partitions_omitted += 1;
-        return;
-    }
     let narrow = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
     report.partitions.push(PartitionReport {
         name: log.partition().clone(),

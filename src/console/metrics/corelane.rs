@@ -312,7 +312,7 @@ fn omitted(
     let offsets = beyond(offsets, listed);
     let each = [
         ("topic", omitted_topics(sample)),
-        ("partition", partitions + sum(sample, |it| it.partitions_omitted)),
+        ("partition", partitions),
         ("group", beyond(groups.len(), GROUPS_MAX) + sum(sample, |it| it.groups.omitted)),
         ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
         ("share_partition", shares.stored),

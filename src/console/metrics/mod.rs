@@ -12,6 +12,8 @@ mod quotas;
 mod share;
 mod tiering;
 
+use std::cmp::Reverse;
+
 use base::CompactSort as _;
 use telemetry::{GroupReport, PartitionReport};
 
@@ -43,9 +45,11 @@ fn most_useful<T, R: Ord>(
 }
 
 /// Leaders that lack replicas come first, then replicas that have had records, leaders first.
+/// Among those, only the magnitude of the size counts, so that the choice rarely changes.
 fn exported_replicas(sample: &Sample) -> Vec<&PartitionReport> {
     most_useful(sample.replicas().into_values(), PARTITIONS_MAX, |it| {
-        (it.in_sync_replicas >= it.replicas, it.end_offset.0 == 0, !it.is_leader)
+        let size = Reverse(it.size_bytes.checked_ilog10());
+        (it.in_sync_replicas >= it.replicas, it.end_offset.0 == 0, !it.is_leader, size)
     })
 }
 
