@@ -12,7 +12,7 @@ const COPYING_FRAME_BYTES_MAX: usize = 256 << 10;
 const COPIED_FRAME_BYTES_MAX: usize = 2 << 10;
 /// A larger buffer leaves with its frame.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// So many larger frames, of up to [`KEPT_BYTES_MAX`], can use an allocation that is lent to them.
+/// The number of reused allocations for larger frames, of up to [`KEPT_BYTES_MAX`].
 const LENT_MAX: usize = 4;
 
 /// Appends several big-endian integers with one check of the buffer's capacity.

@@ -40,8 +40,12 @@ impl PositionScan {
         logs.positions()
     }
 
+    pub fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
     pub fn next_timer(&self) -> Option<Instant> {
-        self.running.as_ref().map(|_| Instant::ZERO)
+        self.is_running().then_some(Instant::ZERO)
     }
 
     /// Visits the next logs. After the last, it returns the offset of the start and all positions.

@@ -142,7 +142,8 @@ impl Router {
     }
 
     pub(super) fn on_checkpoint_due(&mut self, cx: &mut Context<'_>, is_for_all: bool) {
-        let has_cleaned = self.scheduler.take_has_cleaned();
+        // A running scan may already have passed the cleaned log.
+        let has_cleaned = !self.position_scan.is_running() && self.scheduler.take_has_cleaned();
         if self.lifecycle.is_active()
             && (is_for_all || has_cleaned || self.replicas.needs_high_watermarks())
             && !self.position_scan.start(self.renamed_offset())

@@ -156,7 +156,7 @@ impl Entry {
         !self.is_active || self.idle_at != NOWHERE
     }
 
-    /// The log has more records, or a new high watermark. Returns whether the partition goes on
+    /// The log has more records, or a new high watermark. Returns whether the partition keeps
     /// watching it. That ends at the second change without a read, so that a client that lags adds
     /// nothing to the cost of an append.
     #[inline(always)]
