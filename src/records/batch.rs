@@ -1,5 +1,7 @@
 //! A record batch in memory. Parsing it and assigning its offsets do not copy its records.
 
+use std::ops::RangeInclusive;
+
 use base::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -13,6 +15,9 @@ const PREFIX_BYTES: usize = offsets::MAGIC + 1;
 /// The smallest length that Kafka accepts: the overhead of a v0 record.
 const LENGTH_MIN: i32 = 14;
 const LENGTH_MIN_V2: i32 = (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32;
+/// From this size on, `crc-fast` interleaves several checksums on x86-64. Up to the end of the
+/// range, combining them takes longer than one plain loop.
+const PLAIN_CRC_BYTES: RangeInclusive<usize> = 257..=640;
 
 /// A v2 batch: its reference-counted bytes and its parsed header.
 ///
@@ -158,8 +163,12 @@ pub(crate) fn next_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, BatchError
 }
 
 /// CRC-32C, the checksum of batches.
+#[inline]
 pub fn crc_of(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
+    match cfg!(target_arch = "x86_64") && PLAIN_CRC_BYTES.contains(&bytes.len()) {
+        true => crc32c::crc32c(bytes),
+        false => crc_fast::crc32_iscsi(bytes),
+    }
 }
 
 /// [`crc_of`] for bytes that arrive in parts.
@@ -192,4 +201,19 @@ pub(crate) fn crc_of_parts(header: &BatchHeader, record_bytes: &[u8]) -> u32 {
     digest.update(&header.write()[offsets::ATTRIBUTES..]);
     digest.update(record_bytes);
     digest.finalize() as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_libraries_agree_around_the_sizes_of_the_plain_loop() {
+        let bytes = Vec::from_iter((0..1_000_u32).map(|it| (it * 31 % 251) as u8));
+        for length in PLAIN_CRC_BYTES.start() - 8..PLAIN_CRC_BYTES.end() + 8 {
+            let part = bytes.split_at(length % 7).1.split_at(length).0;
+            let expected = [crc32c::crc32c(part), crc_fast::crc32_iscsi(part)];
+            assert_eq!([crc_of(part); 2], expected, "{length} bytes");
+        }
+    }
 }

@@ -106,6 +106,7 @@ impl Batch {
     ///
     /// # Panics
     /// If the batch is compressed.
+    #[inline]
     pub fn check_uncompressed(&self, rules: &ProduceRules) -> Result<CheckedRecords, BatchError> {
         assert!(!self.header().is_compressed(), "a compressed batch is validated in slices");
         let records = self.bytes().get(HEADER_BYTES..).unwrap_or_default();
