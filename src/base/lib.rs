@@ -50,7 +50,7 @@ pub use recent::{Bookmark, RecentMap};
 pub use shared::{Loan, Locked, MemoryAccount, MemoryWaiter, RateWaiter, SharedMemory, SharedRate};
 pub use slab::{Slab, Token};
 pub use sorted::{SortedMap, SortedSet};
-pub use spares::{Spares, reset, rewind};
+pub use spares::{SpareQueues, Spares, reset, rewind};
 pub use time::{Duration, Instant, Now, millis};
 pub use timers::{TimerId, Timers};
 pub use unexpected::unexpected;

@@ -12,6 +12,10 @@ const LARGE_SPARE_BYTES_MAX: usize = 32 << 10;
 /// A large spare has at most this many times the requested capacity.
 const EXCESS_MAX: usize = 4;
 
+/// How many queues [`SpareQueues`] keeps, and for how many items each has room.
+const SPARE_QUEUES_MAX: usize = 1_024;
+const SPARE_QUEUE_ITEMS_MAX: usize = 8;
+
 /// A bounded pool of vectors. One may be recycled into another pool than it came from, or never.
 #[derive(Debug)]
 pub struct Spares<T> {
@@ -75,6 +79,41 @@ impl<T> Spares<T> {
     }
 }
 
+/// A bounded pool of short queues, for many owners that each need one only briefly. The last one to
+/// be returned is lent first, because it is still in the processor's cache.
+#[derive(Debug)]
+pub struct SpareQueues<T>(Vec<VecDeque<T>>);
+
+impl<T> Default for SpareQueues<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> SpareQueues<T> {
+    /// Gives a queue that has no allocation that of a spare one, if there is one.
+    #[inline(always)]
+    pub fn lend(&mut self, queue: &mut VecDeque<T>) {
+        if queue.capacity() == 0
+            && let Some(spare) = self.0.pop()
+        {
+            // The old one owns nothing, but dropping it would cost a call.
+            std::mem::forget(std::mem::replace(queue, spare));
+        }
+    }
+
+    /// Takes the allocation of an empty queue. One that has been long keeps its own.
+    #[inline(always)]
+    pub fn reclaim(&mut self, queue: &mut VecDeque<T>) {
+        if queue.is_empty()
+            && (1..=SPARE_QUEUE_ITEMS_MAX).contains(&queue.capacity())
+            && self.0.len() < SPARE_QUEUES_MAX
+        {
+            self.0.push(std::mem::take(queue));
+        }
+    }
+}
+
 /// Lets an empty queue continue at the start of its allocation. A queue that rarely has more than
 /// one item then keeps using the same cache line.
 #[inline(always)]
@@ -110,6 +149,18 @@ mod tests {
             assert_eq!((spare.len(), spare.capacity()), (0, SPARE_BYTES_MAX));
         }
         assert_eq!(spares.take().capacity(), 0);
+    }
+
+    #[test]
+    fn only_a_limited_number_of_short_and_empty_queues_is_lent() {
+        let mut spares = SpareQueues::default();
+        let [mut used, mut long] = [VecDeque::from([1]), VecDeque::with_capacity(9)];
+        [&mut used, &mut long].into_iter().for_each(|it| spares.reclaim(it));
+        assert_eq!((spares.0.len(), long.capacity()), (0, 9));
+        (0..=SPARE_QUEUES_MAX).for_each(|_| spares.reclaim(&mut VecDeque::with_capacity(8)));
+        let mut new = VecDeque::new();
+        [&mut used, &mut new].into_iter().for_each(|it| spares.lend(it));
+        assert_eq!((used, new.capacity(), spares.0.len()), ([1].into(), 8, SPARE_QUEUES_MAX - 1));
     }
 
     #[test]

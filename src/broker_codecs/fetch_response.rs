@@ -1,5 +1,7 @@
 //! A Fetch response, as a broker sends it.
 
+use std::borrow::Borrow;
+
 use base::{NodeId, Offset};
 use io_api::Part;
 use protocol::fetch_response::{
@@ -17,15 +19,15 @@ const RESPONSE_BYTES_MAX: usize = 32;
 const TOPIC_BYTES_MAX: usize = 24;
 const PARTITION_BYTES_MAX: usize = 42;
 
-/// The contents of a response without a top-level error.
+/// The contents of a response without a top-level error. It can borrow its results.
 #[derive(Debug)]
-pub struct FetchResults {
+pub struct FetchResults<T = Fetched> {
     /// The fetch session, or 0.
     pub session_id: i32,
     /// Whether it lists aborted transactions.
     pub read_committed: bool,
     /// The partitions in response order.
-    pub partitions: Vec<(FetchKey, Fetched)>,
+    pub partitions: Vec<(FetchKey, T)>,
 }
 
 /// A response without a session, most of whose partitions are idle.
@@ -50,10 +52,10 @@ pub enum ListedState {
     Changed(usize),
 }
 
-impl FetchResults {
+impl<T: Borrow<Fetched>> FetchResults<T> {
     /// The runs of partitions that have the same topic.
     #[inline]
-    pub fn topics(&self) -> impl Iterator<Item = (&TopicKey, &[(FetchKey, Fetched)])> {
+    pub fn topics(&self) -> impl Iterator<Item = (&TopicKey, &[(FetchKey, T)])> {
         let runs = self.partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic);
         runs.filter_map(|run| Some((&run.first()?.0.topic, run)))
     }
@@ -62,22 +64,22 @@ impl FetchResults {
     /// an error or a diverging epoch.
     pub fn encode(&self, header: (i16, i32), encoder: &mut Encoder, parts: &mut Vec<Part>) -> bool {
         let Self { session_id, read_committed, partitions } = self;
-        let Some(record_bytes) = copied_bytes(partitions.iter().map(|(_, it)| it)) else {
+        let Some(record_bytes) = copied_bytes(partitions.iter().map(|(_, it)| it.borrow())) else {
             return false;
         };
         let frame = Frame { header, session_id: *session_id, record_bytes };
         frame.encode(partitions, encoder, parts, |(key, fetched), encoder| {
-            encode_partition(key.partition, fetched, *read_committed, encoder);
+            encode_partition(key.partition, fetched.borrow(), *read_committed, encoder);
         })
     }
 
     /// Any response, without leader hints, and the records for each of its gaps.
     #[cold]
-    pub fn into_response(self) -> (FetchResponse, Vec<Vec<Part>>) {
+    pub fn to_response(&self) -> (FetchResponse, Vec<Vec<Part>>) {
         let mut response = FetchResponse { session_id: self.session_id, ..Default::default() };
         let mut gaps = Vec::new();
-        for (key, fetched) in self.partitions {
-            let data = data_of(key.partition, fetched, self.read_committed, &mut gaps);
+        for (key, fetched) in &self.partitions {
+            let data = data_of(key.partition, fetched.borrow(), self.read_committed, &mut gaps);
             push(&mut response, &key.topic, data);
         }
         (response, gaps)
@@ -214,15 +216,21 @@ fn encode_idle(index: i32, offsets: [Offset; 3], read_committed: bool, encoder: 
     }
 }
 
+/// The result has no error.
 #[inline(always)]
 fn encode_partition(index: i32, fetched: &Fetched, read_committed: bool, encoder: &mut Encoder) {
-    let (error, end) = (fetched.error.0, fetched.high_watermark.0);
-    let (stable, start) = (fetched.last_stable_offset.0, fetched.log_start_offset.0);
-    if encoder.is_flexible && fetched.details.is_none() {
-        put!(encoder, index, error, end, stable, start, u8::from(read_committed), NodeId::NONE.0);
-    } else {
+    let offsets = [fetched.high_watermark, fetched.last_stable_offset, fetched.log_start_offset];
+    let ([Offset(end), Offset(stable), Offset(start)], error) = (offsets, ErrorCode::NONE.0);
+    if fetched.details.is_some() {
         put!(encoder, index, error, end, stable, start);
         encode_details(fetched, read_committed, encoder);
+    } else if fetched.bytes == 0 {
+        return encode_idle(index, offsets, read_committed, encoder);
+    } else if encoder.is_flexible {
+        put!(encoder, index, error, end, stable, start, u8::from(read_committed), NodeId::NONE.0);
+    } else {
+        let aborted = i32::from(read_committed) - 1;
+        put!(encoder, index, error, end, stable, start, aborted, NodeId::NONE.0);
     }
     encoder.length(fetched.bytes as usize);
     if fetched.bytes > 0 {
@@ -248,7 +256,7 @@ fn encode_details(fetched: &Fetched, read_committed: bool, encoder: &mut Encoder
 
 fn data_of(
     partition_index: i32,
-    fetched: Fetched,
+    fetched: &Fetched,
     read_committed: bool,
     gaps: &mut Vec<Vec<Part>>,
 ) -> PartitionData {
@@ -256,15 +264,14 @@ fn data_of(
         Records::Bytes(bytes::Bytes::new())
     } else {
         let slot = u32::try_from(gaps.len()).expect("a request has fewer partitions");
-        gaps.push(fetched.parts.into());
+        gaps.push(fetched.parts.to_vec());
         Records::External { length: fetched.bytes, slot }
     };
-    let details = fetched.details.unwrap_or_default();
-    let aborted = details.aborted.into_iter().map(|(producer_id, first_offset)| {
+    let aborted = fetched.aborted().iter().map(|(producer_id, first_offset)| {
         let (producer_id, first_offset) = (producer_id.0, first_offset.0);
         AbortedTransaction { producer_id, first_offset, ..Default::default() }
     });
-    let diverging = details.diverging.map(|(epoch, end_offset)| {
+    let diverging = fetched.diverging().map(|(epoch, end_offset)| {
         let (epoch, end_offset) = (epoch.0, end_offset.0);
         EpochEndOffset { epoch, end_offset, ..Default::default() }
     });
@@ -275,7 +282,7 @@ fn data_of(
         last_stable_offset: fetched.last_stable_offset.0,
         log_start_offset: fetched.log_start_offset.0,
         aborted_transactions: read_committed.then(|| aborted.collect()),
-        preferred_read_replica: details.preferred_replica.unwrap_or(NodeId::NONE).0,
+        preferred_read_replica: fetched.preferred_replica().unwrap_or(NodeId::NONE).0,
         records: Some(records),
         diverging_epoch: diverging.unwrap_or_default(),
         ..Default::default()

@@ -163,7 +163,7 @@ fn joined(parts: &[Part]) -> Bytes {
 }
 
 fn with_records(results: FetchResults) -> FetchResponse {
-    let (mut response, gaps) = results.into_response();
+    let (mut response, gaps) = results.to_response();
     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if let Some(Records::External { slot, .. }) = partition.records {
             partition.records = Some(Records::Bytes(joined(&gaps[slot as usize])));

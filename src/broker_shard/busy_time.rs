@@ -11,6 +11,7 @@ use std::collections::BinaryHeap;
 
 use base::{Duration, Instant, Token};
 use broker_replicas::replicas::ReplicaManager;
+use io_api::{Tunable, Tuning};
 use network::{ConnectionWork, SHEDDING_LOAD};
 use recording::{Partition, SATURATED_PERCENT, ShardBusy};
 use shard_messages::BusyReport;
@@ -21,6 +22,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const IDLE_MAX: f32 = 0.005;
 /// How many of the busiest partitions and connections are listed.
 const LISTED_MAX: usize = 8;
+const REPLICAS_PER_TURN: Tunable = Tunable::new("replicas whose work is collected", 1, 1_024);
 
 #[derive(Debug, Default)]
 pub(crate) struct BusyTime {
@@ -29,6 +31,9 @@ pub(crate) struct BusyTime {
     period: (Instant, Duration),
     /// The load in a period that has ended, until it is attributed.
     due: Option<f32>,
+    /// The work of the replicas in that period, as far as it is collected, and the next slot.
+    collected: Vec<(Token, u64)>,
+    next_slot: usize,
     /// The part of the last period's busy time that was for other shards.
     foreign_share: f32,
     was_busy: bool,
@@ -47,7 +52,7 @@ impl BusyTime {
             let busy = since(std::mem::replace(&mut self.period, (now, total)));
             self.is_saturated = percent(busy) >= SATURATED_PERCENT;
             let was_busy = std::mem::replace(&mut self.was_busy, busy > IDLE_MAX);
-            self.due = (was_busy || self.was_busy).then_some(busy);
+            self.due = (was_busy || self.was_busy || self.next_slot > 0).then_some(busy);
         }
         since(std::mem::replace(&mut self.sample, (now, total))) * (1.0 - self.foreign_share)
     }
@@ -74,7 +79,20 @@ impl BusyTime {
         self.due.is_some()
     }
 
-    /// Ends the period that [is due](Self::is_due), given the work of the connections in it.
+    /// Collects the work of further replicas in the period that [is due](Self::is_due). Returns
+    /// true after the last.
+    pub(crate) fn collect(&mut self, replicas: &ReplicaManager, tuning: Tuning) -> bool {
+        let end = self.next_slot + REPLICAS_PER_TURN.count(tuning);
+        self.collected.extend(replicas.take_work(self.next_slot..end));
+        self.next_slot = if end < replicas.slot_count() { end } else { 0 };
+        self.next_slot == 0
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        (self.next_slot > 0).then_some(Instant::ZERO)
+    }
+
+    /// Ends the period that was [collected](Self::collect), given the work of its connections.
     pub(crate) fn attribute(
         &mut self,
         replicas: &ReplicaManager,
@@ -82,7 +100,7 @@ impl BusyTime {
         foreign_work: u64,
     ) -> BusyReport {
         let busy = self.due.take().expect("a period has ended");
-        let partitions: Vec<(Token, u64)> = replicas.take_work().collect();
+        let partitions = std::mem::take(&mut self.collected);
         let sum = |is_local| {
             connections
                 .iter()
@@ -101,7 +119,8 @@ impl BusyTime {
         let loads = || {
             let mut rest = ranked.clone();
             let descending = std::iter::from_fn(move || rest.pop());
-            descending.map(|(work, token)| (token.0, work as f32 * per_partition_work))
+            let present = descending.filter(|(_, token)| replicas.has_replica(token.0));
+            present.map(|(work, token)| (token.0, work as f32 * per_partition_work))
         };
         let log = |token| &replicas.logs()[token];
         let hottest = loads().take(if self.was_busy { LISTED_MAX } else { 0 });

@@ -286,7 +286,7 @@ impl Router {
 
     #[inline(never)]
     fn send_background_requests(&mut self, cx: &mut Context<'_>) {
-        if self.busy_time.is_due() {
+        if self.busy_time.is_due() && self.busy_time.collect(&self.replicas, cx.setup.tuning) {
             self.report_busy_time(cx);
         }
         self.send_transaction_requests(cx);
@@ -476,6 +476,7 @@ impl Router {
             self.resignations.next_timer().filter(|_| self.may_resign()),
             self.log_dir_manager.next_timer(),
             self.position_scan.next_timer(),
+            self.busy_time.next_timer(),
             self.acceptor.next_timer(),
             self.mover.next_timer(),
             self.scheduler.next_timer(),

@@ -8,7 +8,7 @@ mod preallocation;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use base::{Duration, Now, Offset};
+use base::{Duration, Now, Offset, SpareQueues};
 use bytes::Bytes;
 use io_api::{FileEffect, FileRef, Tunable};
 use records::{Batch, BatchHeader, HEADER_BYTES};
@@ -123,6 +123,16 @@ impl Appender {
         *self = Self { is_preallocation_disabled, speculation, ..Self::default() };
     }
 
+    #[inline(always)]
+    pub(crate) fn borrow_queue(&mut self, spares: &mut SpareQueues<Write>) {
+        spares.lend(&mut self.queued);
+    }
+
+    #[inline(always)]
+    pub(crate) fn return_queue(&mut self, spares: &mut SpareQueues<Write>) {
+        spares.reclaim(&mut self.queued);
+    }
+
     pub(crate) fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes
     }
@@ -166,6 +176,7 @@ impl Appender {
     }
 
     /// Queues a batch of `bytes` for the end of the active segment.
+    #[inline(always)]
     pub(crate) fn push(
         &mut self,
         segments: &Segments,
@@ -212,6 +223,7 @@ impl Appender {
     }
 
     /// Issues the oldest queued write. [`Self::can_write`] must hold.
+    #[inline(always)]
     pub(crate) fn write(
         &mut self,
         now: Now,

@@ -12,15 +12,15 @@ pub(crate) struct CacheAllowance {
     /// `None` if the log shares no memory. Each of its caches still has a limit.
     loan: Option<Loan>,
     /// Also the unit of the loan.
-    own_bytes: usize,
+    own_bytes: u32,
     bytes_max: usize,
     was_read: bool,
 }
 
 impl CacheAllowance {
     pub(crate) fn new(memory: Option<&SharedMemory>, tuning: Tuning) -> Self {
-        let (loan, own_bytes) = (memory.map(|it| it.charge(0)), OWN_BYTES.count(tuning));
-        let bytes_max = if loan.is_some() { own_bytes } else { usize::MAX };
+        let (loan, own_bytes) = (memory.map(|it| it.charge(0)), OWN_BYTES.get(tuning));
+        let bytes_max = if loan.is_some() { own_bytes as usize } else { usize::MAX };
         Self { loan, own_bytes, bytes_max, was_read: false }
     }
 
@@ -32,7 +32,7 @@ impl CacheAllowance {
 
     #[inline(never)]
     fn borrow(&mut self, bytes: usize) -> bool {
-        let bytes_max = bytes.next_multiple_of(self.own_bytes);
+        let bytes_max = bytes.next_multiple_of(self.own_bytes as usize);
         let is_lent = self.loan.as_mut().is_some_and(|it| it.try_grow(bytes_max - self.bytes_max));
         if is_lent {
             self.bytes_max = bytes_max;
@@ -43,8 +43,9 @@ impl CacheAllowance {
     /// Returns what caches of this size do not need.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         if let Some(loan) = &mut self.loan {
-            self.bytes_max = self.bytes_max.min(bytes.max(1).next_multiple_of(self.own_bytes));
-            loan.resize(self.bytes_max - self.own_bytes);
+            let own_bytes = self.own_bytes as usize;
+            self.bytes_max = self.bytes_max.min(bytes.max(1).next_multiple_of(own_bytes));
+            loan.resize(self.bytes_max - own_bytes);
         }
     }
 

@@ -25,15 +25,40 @@ impl BadFile {
     }
 }
 
-/// Writes `recovery-point-offset-checkpoint` and its kind (`OffsetCheckpointFile`).
-pub fn format_offsets(entries: &[(TopicPartition, Offset)]) -> String {
-    let mut text = format!("{CHECKPOINT_VERSION}\n{}\n", entries.len());
-    let (mut indexes, mut offsets) = (itoa::Buffer::new(), itoa::Buffer::new());
-    for (TopicPartition { topic, partition }, offset) in entries {
+/// Writes `recovery-point-offset-checkpoint` and its kind (`OffsetCheckpointFile`), entry by entry.
+#[derive(Debug, Default)]
+pub struct OffsetsWriter {
+    count: usize,
+    lines: String,
+}
+
+impl OffsetsWriter {
+    /// Adds an entry.
+    pub fn push(&mut self, TopicPartition { topic, partition }: &TopicPartition, offset: Offset) {
+        let (mut index, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
         // A node can have 100,000 entries, and `writeln!` takes several times as long.
-        text.extend([topic, " ", indexes.format(partition.0), " ", offsets.format(offset.0), "\n"]);
+        self.lines.extend([
+            topic,
+            " ",
+            index.format(partition.0),
+            " ",
+            number.format(offset.0),
+            "\n",
+        ]);
+        self.count += 1;
     }
-    text
+
+    /// The content of the file.
+    pub fn finish(self) -> String {
+        format!("{CHECKPOINT_VERSION}\n{}\n{}", self.count, self.lines)
+    }
+}
+
+/// [`OffsetsWriter`] for all entries at once.
+pub fn format_offsets(entries: &[(TopicPartition, Offset)]) -> String {
+    let mut writer = OffsetsWriter::default();
+    entries.iter().for_each(|(partition, offset)| writer.push(partition, *offset));
+    writer.finish()
 }
 
 /// Reads what [`format_offsets`] writes. An empty file holds no entries.

@@ -167,7 +167,7 @@ pub struct Directory {
     future_search: FutureSearch,
     writing: SortedMap<CheckpointKind, AtomicFile>,
     /// The newest entries that arrived during a write of the checkpoint.
-    next: SortedMap<CheckpointKind, Vec<(TopicPartition, Offset)>>,
+    next: SortedMap<CheckpointKind, String>,
     closing: Option<Closing>,
     has_failed: bool,
 }
@@ -280,23 +280,17 @@ impl Directory {
 
     /// Writes a checkpoint with the entries of all shards. During a write, only the newest request
     /// is kept.
-    pub fn write_checkpoint(
-        &mut self,
-        kind: CheckpointKind,
-        entries: Vec<(TopicPartition, Offset)>,
-        out: &mut Out,
-    ) {
+    pub fn write_checkpoint(&mut self, kind: CheckpointKind, text: String, out: &mut Out) {
         if self.has_failed {
             return;
         }
         if self.writing.contains_key(&kind) {
-            self.next.insert(kind, entries);
+            self.next.insert(kind, text);
             return;
         }
         let path = self.path.join(kind.file_name());
         let token = DirectoryStep(Step::Checkpoint(kind));
-        let file =
-            AtomicFile::replace(path, checkpoint_format::format_offsets(&entries), token, out);
+        let file = AtomicFile::replace(path, text, token, out);
         self.writing.insert(kind, file);
     }
 
@@ -650,8 +644,8 @@ impl Directory {
             Err(cause) => return Err(cause),
         }
         self.writing.remove(&kind);
-        if let Some(entries) = self.next.remove(&kind) {
-            self.write_checkpoint(kind, entries, out);
+        if let Some(text) = self.next.remove(&kind) {
+            self.write_checkpoint(kind, text, out);
         }
         self.write_marker_when_idle(out);
         Ok(())
@@ -889,8 +883,8 @@ mod tests {
         let (mut bench, _) = Bench::open(Disk::default());
         let kind = CheckpointKind::RecoveryPoint;
         for offset in 1..=3 {
-            let entries = vec![(partition("t"), Offset(offset))];
-            bench.directory.write_checkpoint(kind, entries, &mut bench.out);
+            let text = checkpoint_format::format_offsets(&[(partition("t"), Offset(offset))]);
+            bench.directory.write_checkpoint(kind, text, &mut bench.out);
         }
         bench.directory.close(7, &mut bench.out);
         bench.run();
@@ -907,8 +901,8 @@ mod tests {
         let (mut bench, _) = Bench::open(Disk::default());
         let kind = CheckpointKind::Replication;
         let write = |bench: &mut Bench, offset| {
-            let entries = vec![(partition("t"), Offset(offset))];
-            bench.directory.write_checkpoint(kind, entries, &mut bench.out);
+            let text = checkpoint_format::format_offsets(&[(partition("t"), Offset(offset))]);
+            bench.directory.write_checkpoint(kind, text, &mut bench.out);
             bench.run();
         };
         write(&mut bench, 1);

@@ -64,12 +64,13 @@ pub(crate) struct IndexPart {
 /// The indexes of a segment that is active or being rebuilt. Only their newest entries are in
 /// memory, and always the last one of each.
 #[derive(Clone, Debug, Default)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(crate) struct SegmentIndex {
+    state: IndexState,
     /// The entries before those in memory. They are in the files.
     stored: EntryCounts,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    state: IndexState,
 }
 
 /// A savepoint of the indexes, for a rollback.

@@ -61,7 +61,8 @@ impl IndexWriter {
     /// Whether [`Self::write`] may have anything to do.
     #[inline]
     pub(crate) fn may_be_due(segments: &Segments) -> bool {
-        segments.active_index().offsets().len() >= BUFFERED_ENTRIES.count(segments.tuning())
+        let index = segments.active_index();
+        index.entries().offsets >= index.stored().offsets + BUFFERED_ENTRIES.get(segments.tuning())
     }
 
     /// Writes the first `entries` of the active segment, if enough of them are in memory.

@@ -58,7 +58,7 @@ pub use aborted::{AbortedTransaction, BadIndex, format as format_aborted, parse 
 pub use appender::{AppendBatch, UNWRITTEN_BYTES_MAX};
 pub use atomic_file::AtomicFile;
 pub use checkpoint_format::{
-    BadFile, MetaProperties, format_clean_shutdown, format_epochs, format_offsets,
+    BadFile, MetaProperties, OffsetsWriter, format_clean_shutdown, format_epochs, format_offsets,
     parse_clean_shutdown, parse_epochs, parse_offsets,
 };
 pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, KeyPass};
@@ -74,7 +74,7 @@ pub use journal::{
 pub use lifecycle::LogState;
 pub use log::{
     AppendError, AppendInfo, ClosedSegment, CopyPosition, CopyRead, Durability, EndRead, Log,
-    NextSegment, OffsetOutOfRange, ReplicaCopy, SteadyLog,
+    NextSegment, OffsetOutOfRange, ReplicaCopy, SteadyLog, WriteQueues,
 };
 pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,

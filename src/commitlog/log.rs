@@ -56,7 +56,7 @@ use maintenance::Pacing;
 pub use read::EndRead;
 pub use repair::ReplicaCopy;
 use set_aside::Committed;
-pub use steady::SteadyLog;
+pub use steady::{SteadyLog, WriteQueues};
 pub use tiering::{ClosedSegment, NextSegment};
 
 /// A level of durability for the records below an offset.
@@ -90,8 +90,8 @@ pub struct Log {
     tail: Tail,
     appender: Appender,
     segments: Segments,
-    config: LogConfig,
     lifecycle: Lifecycle,
+    config: LogConfig,
     producers: Producers,
     topic_id: TopicId,
     syncer: Syncer,

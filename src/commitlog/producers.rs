@@ -21,7 +21,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use base::wire::{DecodeError, Reader};
-use base::{Map, Offset, ProducerId};
+use base::{Map, Offset, ProducerId, SpareQueues};
 use bytes::{BufMut, Bytes};
 use records::BatchHeader;
 
@@ -75,7 +75,7 @@ pub(crate) struct Producers {
 }
 
 #[derive(Debug)]
-struct Change {
+pub(crate) struct Change {
     /// The offset after the batch.
     next: Offset,
     producer_id: ProducerId,
@@ -293,6 +293,7 @@ impl Producers {
     }
 
     /// Applies an unwritten batch. Returns the transaction that it aborts.
+    #[inline(always)]
     pub(crate) fn append(
         &mut self,
         now_ms: i64,
@@ -320,6 +321,16 @@ impl Producers {
     pub(crate) fn written(&mut self, end: Offset) {
         while self.unwritten.pop_front_if(|change| change.next <= end).is_some() {}
         base::rewind(&mut self.unwritten);
+    }
+
+    #[inline(always)]
+    pub(crate) fn borrow_queue(&mut self, spares: &mut SpareQueues<Change>) {
+        spares.lend(&mut self.unwritten);
+    }
+
+    #[inline(always)]
+    pub(crate) fn return_queue(&mut self, spares: &mut SpareQueues<Change>) {
+        spares.reclaim(&mut self.unwritten);
     }
 
     /// Reverts the changes of all unwritten batches.

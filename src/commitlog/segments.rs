@@ -28,9 +28,8 @@ const WITH_POSITIONS_MAX: usize = 5;
 
 /// Dereferences to the segments in offset order. The last one is the active segment.
 #[derive(Debug)]
+#[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(crate) struct Segments {
-    partition: TopicPartition,
-    directory: PathBuf,
     list: Vec<Segment>,
     log_start_offset: Offset,
     /// Above the log start offset if the records in between are only in remote storage. Segments
@@ -41,14 +40,16 @@ pub(crate) struct Segments {
     written_end: Offset,
     /// The segment and file position of `written_end`.
     written_to: (Offset, u32),
-    active_index: SegmentIndex,
     /// The memory of the batch positions of rolled segments, as of the last roll.
     rolled_position_bytes: usize,
     /// The largest timestamp of the active segment's first batch.
     first_timestamp: Option<i64>,
+    tuning: Tuning,
+    active_index: SegmentIndex,
     /// When the active segment was created or loaded.
     created_ms: i64,
-    tuning: Tuning,
+    partition: TopicPartition,
+    directory: PathBuf,
 }
 
 /// A former active segment, with the state that seals it or undoes its roll.
@@ -182,6 +183,7 @@ impl Segments {
     }
 
     /// Whether the batch needs a new segment (`LogSegment.shouldRoll`).
+    #[inline(always)]
     pub(crate) fn must_roll(
         &self,
         now: Now,
@@ -303,6 +305,7 @@ impl Segments {
     }
 
     /// Extends the active segment and its indexes by a batch of `bytes`.
+    #[inline(always)]
     pub(crate) fn append(&mut self, header: &BatchHeader, bytes: u32, index_interval: u32) {
         let segment = self.list.last_mut().expect("an open log has a segment");
         let position = segment.bytes;

@@ -35,16 +35,18 @@ pub(crate) struct Tail {
     entries: VecDeque<Entry>,
     /// The unused rest of the allocation of the newest batches.
     block: BytesMut,
-    bytes: usize,
+    /// The offset after the newest batch, whose entry has left the processor's cache.
+    end: Offset,
+    bytes: u32,
     /// [`TAIL_BYTES_MAX`] less what was added since the last read.
-    reader_bytes: usize,
+    reader_bytes: u32,
 }
 
 impl Tail {
     /// The log is being read, from this cache or not.
     #[inline]
     pub(crate) fn on_read(&mut self) {
-        self.reader_bytes = TAIL_BYTES_MAX;
+        self.reader_bytes = TAIL_BYTES_MAX as u32;
     }
 
     /// Whether the log was read within the last [`TAIL_BYTES_MAX`], and since [`Self::clear`].
@@ -53,15 +55,19 @@ impl Tail {
     }
 
     /// Copies a batch for [`Self::push`], with `header` in place of its own.
+    #[inline(always)]
     pub(crate) fn copy(&mut self, batch: &[u8], header: Option<&[u8; HEADER_BYTES]>) -> Bytes {
         let size = batch.len();
         if size > SHARED_BATCH_BYTES_MAX {
-            let header = header.map_or(&[][..], |it| it.as_slice());
-            return [header, &batch[header.len()..]].concat().into();
+            let mut copy = batch.to_vec();
+            if let Some(header) = header {
+                copy[..HEADER_BYTES].copy_from_slice(header);
+            }
+            return copy.into();
         }
         if self.block.capacity() < size {
             // A log that is rarely written reserves little.
-            let batches = (self.bytes.min(BLOCK_BYTES_MAX) / size).max(1);
+            let batches = ((self.bytes as usize).min(BLOCK_BYTES_MAX) / size).max(1);
             self.block = BytesMut::with_capacity(batches * size);
         }
         self.block.extend_from_slice(batch);
@@ -72,32 +78,39 @@ impl Tail {
     }
 
     /// Adds the newest batch, and evicts the oldest ones beyond the size limit.
+    #[inline(always)]
     pub(crate) fn push(&mut self, base: Offset, next: Offset, bytes: Bytes, tuning: Tuning) {
-        if self.entries.back().is_some_and(|last| last.next != base) {
+        debug_assert!(self.entries.back().is_none_or(|last| last.next == self.end));
+        if self.end != base && !self.entries.is_empty() {
             self.clear();
         }
-        self.bytes += bytes.len();
-        self.reader_bytes = self.reader_bytes.saturating_sub(bytes.len());
+        (self.end, self.bytes) = (next, self.bytes + bytes.len() as u32);
+        self.reader_bytes = self.reader_bytes.saturating_sub(bytes.len() as u32);
         self.entries.push_back(Entry { base, next, bytes });
-        while self.bytes > TAIL_BYTES.count(tuning)
+        while self.bytes > TAIL_BYTES.get(tuning)
             && let Some(oldest) = self.entries.pop_front()
         {
-            self.bytes -= oldest.bytes.len();
+            self.bytes -= oldest.bytes.len() as u32;
         }
     }
 
     /// The batches and their entries.
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.bytes + self.entries.capacity() * size_of::<Entry>()
+        self.bytes as usize + self.entries.capacity() * size_of::<Entry>()
     }
 
     /// Also frees the memory.
     #[inline]
     pub(crate) fn clear(&mut self) {
-        if self.entries.capacity() + self.block.capacity() + self.reader_bytes > 0 {
-            *self = Self::default();
+        if self.entries.capacity() + self.block.capacity() > 0 || self.has_reader() {
+            self.reset();
         }
+    }
+
+    #[inline(never)]
+    fn reset(&mut self) {
+        *self = Self::default();
     }
 
     /// The batches in `offset..up_to` that fit `bytes_max`; with `at_least_one`, at least the
@@ -163,14 +176,14 @@ impl Tail {
     /// Drops the batches that start below `start`, after compaction has changed them.
     pub(crate) fn forget_below(&mut self, start: Offset) {
         while let Some(oldest) = self.entries.pop_front_if(|entry| entry.base < start) {
-            self.bytes -= oldest.bytes.len();
+            self.bytes -= oldest.bytes.len() as u32;
         }
     }
 
     /// Drops the batches from `end` on.
     pub(crate) fn truncate_to(&mut self, end: Offset) {
         while let Some(newest) = self.entries.pop_back_if(|entry| entry.next > end) {
-            self.bytes -= newest.bytes.len();
+            (self.end, self.bytes) = (newest.base, self.bytes - newest.bytes.len() as u32);
         }
     }
 }
@@ -186,7 +199,7 @@ mod tests {
             let bytes = Bytes::from(vec![index as u8; 1000]);
             tail.push(Offset(index * 10), Offset(index * 10 + 10), bytes, Tuning::DEFAULT);
         }
-        assert!(tail.bytes <= TAIL_BYTES_MAX);
+        assert!(tail.bytes as usize <= TAIL_BYTES_MAX);
         let read = |tail: &Tail, offset, up_to, bytes_max, one| {
             tail.read(Offset(offset), Offset(up_to), bytes_max, one).map(|parts| parts.len())
         };
@@ -208,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_large_batch_does_not_abandon_the_block_of_the_small_ones() {
-        let mut tail = Tail { bytes: TAIL_BYTES_MAX, ..Tail::default() };
+        let mut tail = Tail { bytes: TAIL_BYTES_MAX as u32, ..Tail::default() };
         let copy = |size| tail.copy(&vec![7; size], Some(&[1; HEADER_BYTES]));
         let [first, large, second] = [100, 3950, 100].map(copy);
         for (batch, size) in [(&first, 100), (&large, 3950)] {

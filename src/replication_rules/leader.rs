@@ -83,7 +83,11 @@ pub enum IsrChangeError {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[repr(C, align(64))] // A Fetch uses only the first cache line.
 struct Follower {
+    node: NodeId,
+    /// Whether `caught_up_at` applies. It is reset when the follower leaves the ISR or restarts.
+    has_caught_up: bool,
     /// The last fetch offset; -1 before the first Fetch.
     end: Offset,
     log_start: Offset,
@@ -92,27 +96,36 @@ struct Follower {
     /// keeps both while the records up to that offset are in flight.
     fetched_at: Instant,
     leader_end: Offset,
-    /// When the follower last had the leader's whole log. Reset when it leaves the ISR or restarts.
-    caught_up_at: Option<Instant>,
+    /// When the follower last had the leader's whole log.
+    caught_up_at: Instant,
     stopwatch: Stopwatch,
 }
 
 impl Follower {
-    fn new(now: Instant, caught_up_at: Option<Instant>) -> Self {
+    fn new(now: Instant, node: NodeId, is_in_isr: bool) -> Self {
         Self {
+            node,
+            has_caught_up: is_in_isr,
             stopwatch: Stopwatch::new(now),
             end: Offset(-1),
             log_start: Offset(-1),
             broker_epoch: NO_BROKER_EPOCH,
             fetched_at: Instant::ZERO,
             leader_end: Offset(i64::MAX),
-            caught_up_at,
+            caught_up_at: now,
         }
+    }
+
+    /// It has had the leader's whole log at this time.
+    #[inline]
+    fn record_caught_up(&mut self, at: Instant) {
+        let is_known = std::mem::replace(&mut self.has_caught_up, true);
+        self.caught_up_at = if is_known { self.caught_up_at.max(at) } else { at };
     }
 
     /// A follower outside the ISR must not hold back the high watermark when it returns far behind.
     fn forget_catching_up(&mut self) {
-        (self.caught_up_at, self.leader_end) = (None, Offset(i64::MAX));
+        (self.has_caught_up, self.leader_end) = (false, Offset(i64::MAX));
     }
 
     /// Whether this is its last recorded Fetch, and the leader's log ended there at that time.
@@ -124,27 +137,27 @@ impl Follower {
     /// Whether the follower is at the log end, or was within `lag_max`.
     #[inline]
     fn is_caught_up(&self, now: Instant, leader_end: Offset, lag_max: Duration) -> bool {
-        self.end == leader_end || self.caught_up_at.is_some_and(|at| now <= at + lag_max)
+        self.end == leader_end || (self.has_caught_up && now <= self.caught_up_at + lag_max)
     }
 }
 
 /// A partition has few replicas, so a linear search is the fastest.
 #[derive(Clone, Debug, Default)]
-struct Followers(Vec<(NodeId, Follower)>);
+struct Followers(Vec<Follower>);
 
 impl Followers {
     #[inline]
     fn get(&self, node: &NodeId) -> Option<&Follower> {
-        self.0.iter().find(|(id, _)| id == node).map(|(_, follower)| follower)
+        self.0.iter().find(|it| it.node == *node)
     }
 
     #[inline]
     fn get_mut(&mut self, node: &NodeId) -> Option<&mut Follower> {
-        self.0.iter_mut().find(|(id, _)| id == node).map(|(_, follower)| follower)
+        self.0.iter_mut().find(|it| it.node == *node)
     }
 
     fn iter(&self) -> impl Iterator<Item = (&NodeId, &Follower)> {
-        self.0.iter().map(|(node, follower)| (node, follower))
+        self.0.iter().map(|it| (&it.node, it))
     }
 }
 
@@ -157,6 +170,7 @@ struct PendingChange {
 
 /// The leader's side of a partition that has other replicas.
 #[derive(Clone, Debug)]
+#[repr(align(64))] // It fills two cache lines.
 pub struct Leader {
     node: NodeId,
     leader_epoch: LeaderEpoch,
@@ -221,13 +235,13 @@ impl Leader {
         }
         self.isr.clone_from(&partition.isr);
         self.pending = None;
-        self.followers.0.retain(|(node, _)| partition.replicas.contains(node));
+        self.followers.0.retain(|it| partition.replicas.contains(&it.node));
         for node in partition.replicas.iter().filter(|node| **node != self.node) {
-            let caught_up_at = partition.isr.contains(node).then_some(now);
             if !self.has_follower(*node) {
-                self.followers.0.push((*node, Follower::new(now, caught_up_at)));
+                self.followers.0.push(Follower::new(now, *node, partition.isr.contains(node)));
             }
         }
+        self.followers.0.shrink_to_fit();
         self.debug_assert_isr();
     }
 
@@ -326,13 +340,11 @@ impl Leader {
                 follower.forget_catching_up();
             }
         }
-        let caught_up_at = if fetch.offset >= leader_end {
-            Some(now)
+        if fetch.offset >= leader_end {
+            follower.record_caught_up(now);
         } else if fetch.offset >= follower.leader_end {
-            Some(follower.fetched_at)
-        } else {
-            None
-        };
+            follower.record_caught_up(follower.fetched_at);
+        }
         // Under load, no Fetch of a stream reaches the log end that the previous one has met.
         let is_in_flight = fetch.offset < follower.leader_end && follower.leader_end <= fetch.sent;
         let (fetched_at, leader_end) = if is_in_flight {
@@ -344,7 +356,6 @@ impl Leader {
         (follower.end, follower.log_start) = (fetch.offset, fetch.log_start);
         (follower.fetched_at, follower.leader_end) = (fetched_at, leader_end);
         follower.broker_epoch = fetch.broker_epoch;
-        follower.caught_up_at = caught_up_at.max(follower.caught_up_at);
         follower.stopwatch.on_fetch(now, fetch.offset);
         self.last_mover = fetch.node;
         Ok(has_regressed)
@@ -380,7 +391,7 @@ impl Leader {
             && follower.reached_end_with(fetch)
         {
             follower.fetched_at = follower.fetched_at.max(last_at);
-            follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
+            follower.record_caught_up(last_at);
         }
     }
 
@@ -401,8 +412,8 @@ impl Leader {
         }
         Some(match &self.followers.0[..] {
             // With the usual three replicas, the start of an unrolled loop would cost most.
-            [(_, first), (_, second)] => leader_end.min(first.end).min(second.end),
-            all => all.iter().map(|(_, it)| it.end).fold(leader_end, Offset::min),
+            [first, second] => leader_end.min(first.end).min(second.end),
+            all => all.iter().map(|it| it.end).fold(leader_end, Offset::min),
         })
     }
 
@@ -474,6 +485,7 @@ impl Leader {
 
     /// Proposes to add `node` to the ISR if it has caught up. Call this only for a Fetch that has
     /// just arrived from that follower: a stored position says nothing about whether it is alive.
+    #[inline(always)]
     pub fn propose_expansion(
         &mut self,
         now: Instant,
@@ -490,7 +502,7 @@ impl Leader {
             return None;
         }
         // A new member gets the full lag time to reach the log end before it can be removed.
-        follower.caught_up_at = Some(now);
+        follower.record_caught_up(now);
         let isr: Vec<NodeId> = self.isr.iter().copied().chain([node]).collect();
         Some(self.submit(&isr))
     }
@@ -586,7 +598,7 @@ impl Leader {
 impl Leader {
     /// Times the followers' acknowledgement of the records below `end`, which were just written.
     pub fn time_write(&mut self, now: Instant, end: Offset) {
-        for (_, follower) in self.followers.0.iter_mut().filter(|it| it.1.end < end) {
+        for follower in self.followers.0.iter_mut().filter(|it| it.end < end) {
             follower.stopwatch.on_write(now, end);
         }
     }
@@ -604,7 +616,8 @@ impl Leader {
         end: Offset,
     ) -> impl Iterator<Item = (NodeId, Position, Reading)> {
         let (isr, lag_max) = (&self.isr, self.lag_max);
-        self.followers.0.iter_mut().filter_map(move |(node, it)| {
+        self.followers.0.iter_mut().filter_map(move |it| {
+            let node = &it.node;
             let reading = it.stopwatch.read(now, (it.end < end).then_some(end))?;
             let position = if isr.contains(node) && it.end >= Offset(0) {
                 Position::InSync

@@ -33,10 +33,11 @@ enum State {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[repr(C)] // Most fetches read only the first field.
 pub(crate) struct Stopwatch {
-    state: State,
     /// The fetch offset that stops it.
     awaited: Offset,
+    state: State,
     /// When it was armed or started.
     since: Instant,
     /// The last complete measurement.

@@ -9,7 +9,7 @@ use base::{
     Duration, Instant, Map, Now, Offset, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
     TopicPartition,
 };
-use commitlog::{CopyKind, CopyRoom, CopySpace};
+use commitlog::{CopyKind, CopyRoom, CopySpace, WriteQueues};
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
 use io_api::{FileEffect, FileOutcome, IoRates, IoSample, Tunable, Tuning};
 use shard_messages::{DiskSpace, PartitionKey};
@@ -96,6 +96,7 @@ pub struct LogSet {
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
     events: VecDeque<(Token, LogEvent)>,
+    spare_queues: WriteQueues,
     /// Scratch buffers, empty between calls.
     new_effects: LogEffects,
     new_events: Vec<LogEvent>,
@@ -141,6 +142,7 @@ impl LogSet {
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
+            spare_queues: WriteQueues::default(),
             new_effects: Vec::new(),
             new_events: Vec::new(),
         }
@@ -204,6 +206,15 @@ impl LogSet {
     #[inline]
     pub fn find(&self, key: PartitionKey) -> Option<Token> {
         self.current.get(&key).copied()
+    }
+
+    /// [`Self::find`] for a caller that has found the partition's log before, as `last`. A steady
+    /// log has not been deleted since, so it needs no lookup.
+    #[inline(always)]
+    pub(crate) fn find_again(&self, key: PartitionKey, last: Token) -> Option<Token> {
+        let is_steady = self.get(last).is_some_and(|log| log.steady_epoch().is_some());
+        debug_assert!(!is_steady || self.find(key) == Some(last), "a steady log is current");
+        if is_steady { Some(last) } else { self.find(key) }
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
@@ -389,6 +400,14 @@ impl LogSet {
         result
     }
 
+    /// A log that is about to get a batch. See [`commitlog::SteadyLog::borrow_queues`].
+    #[inline(always)]
+    pub(crate) fn for_append(&mut self, token: Token) -> &mut ManagedLog {
+        let log = self.logs.get_mut(token).expect("a log in use exists");
+        log.borrow_queues(&mut self.spare_queues);
+        log
+    }
+
     /// Passes an outcome to its log.
     pub(super) fn on_file(
         &mut self,
@@ -409,7 +428,9 @@ impl LogSet {
     #[inline(always)]
     pub(super) fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
         let Some(log) = self.logs.get_mut(token) else { return false };
-        if !self.events.is_empty() || !log.try_complete_write(&mut self.new_effects) {
+        if !self.events.is_empty()
+            || !log.try_complete_write(&mut self.spare_queues, &mut self.new_effects)
+        {
             return false;
         }
         if log.take_maintenance_request() {

@@ -64,10 +64,12 @@ pub struct ManagedLog {
     config: Arc<PartitionConfig>,
     high_watermark: Offset,
     last_stable_offset: Offset,
-    flush: FlushState,
-    ack_limit: Option<AckLimit>,
+    ack_limit: Option<Box<AckLimit>>,
     truncation: Option<Box<CheckpointLimits>>,
+    flush: FlushState,
     log: SteadyLog,
+    /// Until this time the log syncs by itself, because it is about to move.
+    avoids_journal_until: Instant,
     registration: Registration,
     /// `None` once the log has opened.
     stored: Option<StoredLog>,
@@ -112,8 +114,6 @@ struct FlushState {
     sync_at: Option<Instant>,
     /// Whether the next flush syncs regardless of the policy.
     is_forced: bool,
-    /// Until this time the log syncs by itself, because it is about to move.
-    avoids_journal_until: Instant,
 }
 
 impl Deref for ManagedLog {
@@ -149,6 +149,7 @@ impl ManagedLog {
             high_watermark: Offset(0),
             last_stable_offset: Offset(0),
             flush: FlushState::default(),
+            avoids_journal_until: Instant::ZERO,
             ack_limit: None,
             is_paused: false,
             is_overdue: false,
@@ -507,7 +508,7 @@ impl ManagedLog {
     /// Whether the log, and a future replica that is in step with it, have reached `durability`.
     pub(crate) fn may_acknowledge(&self, durability: Durability) -> bool {
         self.has_reached(durability)
-            && self.ack_limit.is_none_or(|limit| match durability {
+            && self.ack_limit.as_deref().is_none_or(|limit| match durability {
                 Durability::Written(offset) => limit.written >= offset,
                 Durability::Synced(offset) => limit.synced >= offset,
             })
@@ -542,7 +543,7 @@ impl ManagedLog {
     }
 
     pub(super) fn set_ack_limit(&mut self, limit: Option<AckLimit>) {
-        self.ack_limit = limit;
+        self.ack_limit = limit.map(Box::new);
     }
 
     /// Whether an acknowledgement needs a sync beyond `offset`.
@@ -561,6 +562,7 @@ impl ManagedLog {
 
     /// Writes the turn's appends and syncs if that is due. Returns the time at which
     /// [`Self::on_flush_timer`] must be called, if a new timer is needed.
+    #[inline(always)]
     pub(super) fn flush(&mut self, now: Now, effects: &mut LogEffects) -> Option<Instant> {
         let is_forced = std::mem::take(&mut self.flush.is_forced);
         let is_due = self.flush.unsynced_records >= self.config.flush_messages;
@@ -568,7 +570,7 @@ impl ManagedLog {
             self.flush.unsynced_records = 0;
             let is_frequent =
                 self.syncs_every_record() || (self.config.syncs_transactions && !is_due);
-            if is_frequent && self.flush.avoids_journal_until <= now.mono {
+            if is_frequent && self.avoids_journal_until <= now.mono {
                 self.log.request_group_commit(effects);
             } else {
                 self.log.request_sync(effects);
@@ -584,7 +586,7 @@ impl ManagedLog {
     }
 
     pub(super) fn avoid_journal(&mut self, now: Now, effects: &mut LogEffects) {
-        self.flush.avoids_journal_until = now.mono + AVOID_JOURNAL_FOR;
+        self.avoids_journal_until = now.mono + AVOID_JOURNAL_FOR;
         self.log.leave_journal(effects);
     }
 

@@ -6,7 +6,11 @@ use base::Token;
 
 /// A dense map from the token of a log to a value.
 #[derive(Debug)]
-pub(crate) struct LogTable<T>(Vec<Option<(Token, T)>>);
+pub(crate) struct LogTable<T>(Vec<Option<Entry<T>>>);
+
+#[derive(Debug)]
+#[repr(C)] // The token shares a cache line with the first fields of the value.
+struct Entry<T>(Token, T);
 
 impl<T> Default for LogTable<T> {
     fn default() -> Self {
@@ -16,12 +20,12 @@ impl<T> Default for LogTable<T> {
 
 impl<T> LogTable<T> {
     pub(crate) fn get(&self, log: Token) -> Option<&T> {
-        let (token, value) = self.0.get(log.index())?.as_ref()?;
+        let Entry(token, value) = self.0.get(log.index())?.as_ref()?;
         (token.generation() == log.generation()).then_some(value)
     }
 
     pub(crate) fn get_mut(&mut self, log: Token) -> Option<&mut T> {
-        let (token, value) = self.0.get_mut(log.index())?.as_mut()?;
+        let Entry(token, value) = self.0.get_mut(log.index())?.as_mut()?;
         (token.generation() == log.generation()).then_some(value)
     }
 
@@ -43,16 +47,16 @@ impl<T> LogTable<T> {
         if self.0.len() <= log.index() {
             self.0.resize_with(log.index() + 1, || None);
         }
-        &mut self.0[log.index()].insert((log, value)).1
+        &mut self.0[log.index()].insert(Entry(log, value)).1
     }
 
     pub(crate) fn remove(&mut self, log: Token) -> Option<T> {
         let entry = self.0.get_mut(log.index())?;
-        entry.take_if(|(token, _)| *token == log).map(|(_, value)| value)
+        entry.take_if(|it| it.0 == log).map(|it| it.1)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &T)> {
-        self.0.iter().flatten().map(|(token, value)| (*token, value))
+        self.0.iter().flatten().map(|Entry(token, value)| (*token, value))
     }
 
     /// The number of slots, used or not.
@@ -60,16 +64,21 @@ impl<T> LogTable<T> {
         self.0.len()
     }
 
+    pub(crate) fn slice(&self, slots: Range<usize>) -> impl Iterator<Item = (Token, &T)> {
+        let entries = self.0.iter().take(slots.end).skip(slots.start);
+        entries.flatten().map(|Entry(token, value)| (*token, value))
+    }
+
     pub(crate) fn slice_mut(
         &mut self,
         slots: Range<usize>,
     ) -> impl Iterator<Item = (Token, &mut T)> {
         let entries = self.0.iter_mut().take(slots.end).skip(slots.start);
-        entries.flatten().map(|(token, value)| (*token, value))
+        entries.flatten().map(|Entry(token, value)| (*token, value))
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.0.iter_mut().flatten().map(|(_, value)| value)
+        self.0.iter_mut().flatten().map(|it| &mut it.1)
     }
 }
 

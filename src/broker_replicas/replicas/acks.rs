@@ -101,7 +101,13 @@ impl Acks {
         self.storing.push_back(PendingAck { waiter, needs_all: false, ..*latest });
     }
 
+    #[inline(always)]
     pub(super) fn await_replication(&mut self, ack: PendingAck) {
+        if self.is_empty() {
+            // The place that the append has just left is in the processor's cache.
+            std::mem::swap(&mut self.storing, &mut self.replicating);
+            base::rewind(&mut self.replicating);
+        }
         insert_in_order(&mut self.replicating, ack);
     }
 

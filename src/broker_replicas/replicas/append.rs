@@ -352,7 +352,7 @@ fn try_append(
     decoders: &mut Decoders,
 ) -> Result<PartState, Box<Validation>> {
     let is_full = logs.space(logs[token].directory()).is_full();
-    let (log, partition) = (&mut logs[token], &partitions[token]);
+    let (log, partition) = (logs.for_append(token), &partitions[token]);
     let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
     if started.is_none()
         && let Some(refusal) = refusal(now, partition, log, part)

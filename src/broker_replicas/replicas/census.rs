@@ -72,10 +72,10 @@ impl Census {
         self.orphaned += traffic;
     }
 
-    fn collect(&mut self, activity: Activity) -> TopicCounters {
-        let Activity { messages_in, bytes_in, replication_bytes_in, .. } = activity;
-        self.isr_shrinks += activity.isr_shrinks;
-        self.isr_expands += activity.isr_expands;
+    fn collect(&mut self, (activity, replication_bytes_in): (Activity, u64)) -> TopicCounters {
+        let Activity { messages_in, bytes_in, .. } = activity;
+        self.isr_shrinks += u64::from(activity.isr_shrinks);
+        self.isr_expands += u64::from(activity.isr_expands);
         self.producer_refusals += activity.producer_refusals;
         TopicCounters { messages_in, bytes_in, replication_bytes_in, ..Default::default() }
     }

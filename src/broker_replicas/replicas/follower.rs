@@ -45,7 +45,7 @@ impl Followers {
         token: Token,
         data: &LeaderData,
     ) -> Result<Option<OutOfRangeAction>, InvalidBatches> {
-        let log = &mut logs[token];
+        let log = if data.records.is_empty() { &mut logs[token] } else { logs.for_append(token) };
         let (start, log_end) = (log.log_start_offset(), log.end_offset());
         if let Some(common @ (epoch, end)) = data.diverging {
             let leader = EpochEnd { epoch, end };

@@ -1,6 +1,6 @@
 //! What the replica fetcher needs from the local replicas.
 
-use base::Offset;
+use base::{Offset, Token};
 use broker_codecs::{FollowerPosition, LeaderData};
 use shard_messages::PartitionKey;
 
@@ -44,13 +44,19 @@ pub trait FollowerLogs {
     );
 }
 
+/// A partition, and the result of [`StreamedLogs::find`] for it. An outdated one costs only time.
+pub type StreamedLog = (PartitionKey, Token);
+
 /// The same logs for a stream, which appends records before the previous ones are durable.
 pub trait StreamedLogs: FollowerLogs {
+    /// The partition's log, or [`Token::NONE`].
+    fn find(&self, key: PartitionKey) -> Token;
+
     /// The position that acknowledges what is durable enough, if the log takes more records and
     /// still has the leader epoch and the end of `expected`.
     fn acknowledgement(
         &self,
-        key: PartitionKey,
+        log: StreamedLog,
         expected: FollowerPosition,
     ) -> Option<FollowerPosition>;
 
@@ -61,14 +67,14 @@ pub trait StreamedLogs: FollowerLogs {
     fn is_blocked(&self, key: PartitionKey) -> bool;
 
     /// Whether it is blocked, or the records below `end` cannot be acknowledged yet.
-    fn is_storing(&self, key: PartitionKey, end: Offset) -> bool;
+    fn is_storing(&self, log: StreamedLog, end: Offset) -> bool;
 
     /// Like [`FollowerLogs::on_fetched`]. Returns the new log end offset, unless the response was
     /// not applied or has started a truncation.
     fn on_streamed(
         &mut self,
         cx: &mut Context<'_>,
-        key: PartitionKey,
+        log: StreamedLog,
         expected: FollowerPosition,
         data: &LeaderData,
     ) -> Result<Option<Offset>, String>;

@@ -83,6 +83,8 @@ pub struct ReplicaManager {
     pause: RecentPause,
     expiry: Expiry,
     isr_changes: IsrChanges,
+    /// Where the running check for lagging followers continues among the partitions.
+    lag_scan: Option<usize>,
     followers: Followers,
     feed: CoordinatorFeed,
     share_feed: ShareFeed,
@@ -91,7 +93,7 @@ pub struct ReplicaManager {
     vitals: ReplicaHealthCheck,
     next_wake_up_check: Instant,
     /// A scratch buffer, empty between calls.
-    positions: Vec<FetchPartition>,
+    positions: Vec<(FetchPartition, Token)>,
 }
 
 /// The shard's event loop.
@@ -114,6 +116,7 @@ impl ReplicaManager {
             pause: RecentPause::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
+            lag_scan: None,
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
             share_feed: ShareFeed::default(),
@@ -161,11 +164,14 @@ impl ReplicaManager {
 
     #[inline(always)]
     pub fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
-        if !step.written_log(&done).is_some_and(|log| self.try_complete_write(cx, log)) {
-            self.on_outcome(cx, step, done);
+        match step.written_log(&done) {
+            // A success owns nothing, but dropping it would cost a call.
+            Some(log) if self.try_complete_write(cx, log) => std::mem::forget(done),
+            _ => self.on_outcome(cx, step, done),
         }
     }
 
+    #[inline(always)]
     fn try_complete_write(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
         if !self.storage.try_complete_write(cx, token) {
             return false;
@@ -194,6 +200,9 @@ impl ReplicaManager {
         self.verifier.on_time(cx, &mut self.produces);
         self.fail_unconfirmed(cx);
         self.release_acks(cx);
+        if let Some(from) = self.lag_scan {
+            self.continue_lag_scan(cx, from);
+        }
         self.sweep(cx);
     }
 
@@ -262,6 +271,7 @@ impl ReplicaManager {
             self.appender.next_timer(),
             self.drains.next_timer(),
             self.pause.next_timer(),
+            self.lag_scan.map(|_| Instant::ZERO),
         ];
         Instant::earliest(timers)
     }
@@ -381,7 +391,11 @@ impl ReplicaManager {
         if let Some(follower) = params.mode.follower
             && std::mem::replace(&mut params.cause, ReadCause::Reread) == ReadCause::Arrival
         {
-            self.record_progress(cx, follower, &params.partitions);
+            self.record_progress(
+                cx,
+                follower,
+                params.partitions.iter().map(|it| (it, Token::NONE)),
+            );
         }
         let logs = self.storage.logs_mut();
         let data = match self.reader.read(cx, logs, &self.partitions, &params, &mut lookups) {
@@ -411,7 +425,8 @@ impl ReplicaManager {
         let times = (cx.now.mono, cx.setup.repeated_fetch_interval());
         if let Some(follower) = self.subscriptions.take_arrival(times, id, &mut self.positions) {
             let mut positions = std::mem::take(&mut self.positions);
-            let is_in_sync = self.record_progress(cx, follower, &positions);
+            let is_in_sync =
+                self.record_progress(cx, follower, positions.iter().map(|(it, log)| (it, *log)));
             positions.clear();
             self.positions = positions;
             if self.operations.has_deletions() {
@@ -623,10 +638,11 @@ impl ReplicaManager {
     #[inline(always)]
     fn on_flushed(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = &mut self.partitions[token];
-        if partition.watch.timed_after.is_some() {
+        if partition.is_leader() && partition.watch.timed_after.is_some() {
             partition.time_write(cx.now.mono, &self.storage.logs()[token]);
         }
-        let is_copy = partition.is_follower() && !partition.has_waiters();
+        let is_copy = partition.is_follower() && partition.drain == Drain::None;
+        debug_assert!(!is_copy || !partition.has_waiters(), "an append outlives its leader");
         if partition.is_follower() {
             self.followers.advance_log_start(cx, self.storage.logs_mut(), token);
             // These records may be committed already.

@@ -47,7 +47,7 @@ mod waiters;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
-pub use follower_logs::{FollowerLogs, StreamedLogs};
+pub use follower_logs::{FollowerLogs, StreamedLog, StreamedLogs};
 pub use guards::VerificationGuard;
 pub use manager::{
     CoordinatorLogs, Mobility, MovingReplica, ReplicaManager, TierLogs, Verifications,

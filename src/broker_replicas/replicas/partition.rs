@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset, Token};
 use commitlog::{AppendError, EarlierBatch, LogState, ProducerError};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
@@ -38,21 +38,25 @@ pub(super) struct Partition {
     /// Whether the partition is writable and redundant without this replica.
     is_spare: bool,
     leader_epoch: LeaderEpoch,
-    replica_count: usize,
+    replica_count: u16,
+    /// Without the replicas that a reassignment is adding.
+    replication_factor: u16,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
     leader_high_watermark: Option<Offset>,
     /// The estimated work since the last [`Self::take_work`].
     work: Cell<u64>,
-    validation_cost: ValidationCost,
+    /// As a follower: the bytes that it has copied since the last [`Self::take_activity`].
+    replication_bytes_in: u64,
     acks: Acks,
     activity: Activity,
+    validation_cost: ValidationCost,
     pub(super) watch: Watch,
-    /// Without the replicas that a reassignment is adding.
-    replication_factor: usize,
     pub(super) producer_limit: ProducerLimit,
 }
+
+const _: () = assert!(size_of::<(Token, Partition)>() == 256, "no two share a cache line");
 
 /// How a planned change of leader affects the Produce requests of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,13 +87,13 @@ pub(super) struct Watch {
 
 /// What a replica has done since the last report.
 #[derive(Clone, Copy, Debug, Default)]
+#[repr(C)] // The fields that every append uses come last, next to the first of the `Watch`.
 pub(super) struct Activity {
+    pub(super) isr_shrinks: u32,
+    pub(super) isr_expands: u32,
+    pub(super) producer_refusals: u64,
     pub(super) messages_in: u64,
     pub(super) bytes_in: u64,
-    pub(super) replication_bytes_in: u64,
-    pub(super) isr_shrinks: u64,
-    pub(super) isr_expands: u64,
-    pub(super) producer_refusals: u64,
 }
 
 impl Default for Partition {
@@ -114,6 +118,7 @@ impl Default for Partition {
             validation_cost: ValidationCost::default(),
             activity: Activity::default(),
             work: Cell::new(0),
+            replication_bytes_in: 0,
         }
     }
 }
@@ -142,8 +147,9 @@ impl Partition {
         let others = state.isr.len() - usize::from(self.is_in_sync);
         self.is_spare = others >= log.config().isr_min.max(2);
         self.review_damage(log);
-        self.replica_count = state.replicas.len();
-        self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
+        let count = |nodes: &[NodeId]| u16::try_from(nodes.len()).unwrap_or(u16::MAX);
+        self.replica_count = count(&state.replicas);
+        self.replication_factor = self.replica_count.saturating_sub(count(&state.adding_replicas));
         let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
@@ -240,11 +246,11 @@ impl Partition {
     }
 
     pub(super) fn replica_count(&self) -> usize {
-        self.replica_count
+        self.replica_count.into()
     }
 
     pub(super) fn replication_factor(&self) -> usize {
-        self.replication_factor
+        self.replication_factor.into()
     }
 
     pub(super) fn is_in_sync(&self) -> bool {
@@ -311,12 +317,13 @@ impl Partition {
 
 /// Metrics.
 impl Partition {
-    pub(super) fn take_activity(&mut self) -> Activity {
-        std::mem::take(&mut self.activity)
+    /// Also returns the bytes that it has copied as a follower.
+    pub(super) fn take_activity(&mut self) -> (Activity, u64) {
+        (std::mem::take(&mut self.activity), std::mem::take(&mut self.replication_bytes_in))
     }
 
     pub(super) fn count_replicated(&mut self, bytes: usize) {
-        self.activity.replication_bytes_in += bytes as u64;
+        self.replication_bytes_in += bytes as u64;
         self.count_work(bytes);
     }
 
@@ -359,8 +366,8 @@ impl Partition {
 
     fn count_isr_change(&mut self, before: Option<usize>) {
         if let Some((before, after)) = before.zip(self.isr_len()) {
-            self.activity.isr_shrinks += u64::from(after < before);
-            self.activity.isr_expands += u64::from(after > before);
+            self.activity.isr_shrinks += u32::from(after < before);
+            self.activity.isr_expands += u32::from(after > before);
         }
     }
 }
@@ -373,6 +380,7 @@ impl Partition {
     }
 
     /// The end of what meets the topic's flush policy on this broker.
+    #[inline(always)]
     pub(super) fn stored_end(&self, log: &ManagedLog) -> Offset {
         let stored = log.stored_end();
         self.acks.first_unstored().map_or(stored, |first| first.min(stored))
@@ -733,7 +741,7 @@ fn error_code(error: &ProducerError) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
-    use base::{ProducerEpoch, ProducerId, Token};
+    use base::{ProducerEpoch, ProducerId};
     use io_api::IoErrorKind;
     use records::{BatchBuilder, Compression, NewRecord};
 

@@ -42,6 +42,10 @@ impl Partitions {
         self.table.slots()
     }
 
+    pub(super) fn slice(&self, slots: Range<usize>) -> impl Iterator<Item = (Token, &Partition)> {
+        self.table.slice(slots)
+    }
+
     pub(super) fn slice_mut(
         &mut self,
         slots: Range<usize>,

@@ -262,7 +262,7 @@ impl DelayedProduce {
 
     fn reply(&mut self, cx: &mut Context<'_>, unfinished: ErrorCode) {
         let times = self.times(cx.now.mono, cx.setup.shard);
-        let mut partitions = cx.mail.spares.appended.take();
+        let mut partitions = cx.mail.spares.appended.take_for(self.parts.len());
         partitions.extend(self.parts.drain(..).map(|part| match part.state {
             PartState::Done(appended) => appended,
             _ => Appended::rejected(unfinished, None),

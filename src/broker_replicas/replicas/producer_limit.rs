@@ -33,7 +33,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(super) struct ProducerLimit {
-    limit: Option<usize>,
+    limit: Option<u32>,
     /// Only a partition with many ids has one.
     ledger: Option<Box<Ledger>>,
 }
@@ -63,7 +63,7 @@ struct Ledger {
 impl ProducerLimit {
     /// Applies `corelane.partition.max.producer.ids`, which is −1 for no limit.
     pub(super) fn set(&mut self, limit: i32) {
-        self.limit = usize::try_from(limit).ok();
+        self.limit = u32::try_from(limit).ok();
     }
 
     /// Admits a batch that is about to be appended, or returns the message for its client. Only a
@@ -87,7 +87,7 @@ impl ProducerLimit {
     }
 
     fn scale(&self) -> usize {
-        self.limit.unwrap_or(DEFAULT_SCALE).max(1)
+        self.limit.map_or(DEFAULT_SCALE, |it| it as usize).max(1)
     }
 
     #[cold]
@@ -122,7 +122,7 @@ impl ProducerLimit {
         let ledger = self.ledger.get_or_insert_with(new);
         let principal = format!("{}:{}", &*origin.principal.kind, &*origin.principal.name);
         ledger.age(now, expiration / 2);
-        if let Some(limit) = self.limit.filter(|limit| ids >= *limit)
+        if let Some(limit) = self.limit.map(|it| it as usize).filter(|limit| ids >= *limit)
             && ledger.count_of(&principal) >= limit.div_ceil(ALLOWANCE_DIVISOR)
             && !ledger.trickles(now, expiration / (limit / TRICKLE_DIVISOR).max(1) as u32)
         {

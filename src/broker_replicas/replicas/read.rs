@@ -403,13 +403,17 @@ pub(super) fn read_cached(
     read_committed: bool,
     fetched: &mut Fetched,
 ) -> bool {
-    (fetched.bytes, fetched.first_batch_bytes, fetched.parts) =
+    let parts;
+    (fetched.bytes, fetched.first_batch_bytes, parts) =
         match log.read_at_end(request, read_committed) {
             EndRead::NeedsPlan => return false,
             EndRead::Nothing => return true,
             EndRead::Batch(it) => (it.len() as u32, it.len() as u32, Parts::One(Part::Bytes(it))),
             EndRead::Batches(parts, bytes) => (bytes, parts[0].len() as u32, Parts::Many(parts)),
         };
+    debug_assert!(matches!(fetched.parts, Parts::None), "a result has the records of one read");
+    // Dropping nothing would cost a call.
+    std::mem::forget(std::mem::replace(&mut fetched.parts, parts));
     (fetched.readiness, fetched.next_offset) = (Readiness::bytes(fetched.bytes), request.up_to);
     true
 }

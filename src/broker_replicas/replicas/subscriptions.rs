@@ -310,7 +310,7 @@ impl Subscriptions {
         &mut self,
         (now, interval): (Instant, Duration),
         id: SubscriptionId,
-        positions: &mut Vec<FetchPartition>,
+        positions: &mut Vec<(FetchPartition, Token)>,
     ) -> Option<Follower> {
         let subscription = self.all.get_mut(&id)?;
         if !std::mem::take(&mut subscription.has_arrival) {
@@ -326,7 +326,7 @@ impl Subscriptions {
             if let Some(entry) = subscription.entries.marked_mut(slot).filter(|it| it.is_active)
                 && (entry.take_unrecorded() || records_all)
             {
-                positions.push(entry.partition().part);
+                positions.push((entry.partition().part, entry.watched()));
             }
         }
         Some(follower)

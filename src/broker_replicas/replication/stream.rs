@@ -1,7 +1,7 @@
 //! The follower's side of a stream: a fetch session in which the leader responds without waiting
 //! for the next request, and requests are sent without waiting for a response (decision 0068).
 
-use base::{Duration, Instant, Loan, Offset, RecentMap, SortedSet};
+use base::{Bookmark, Duration, Instant, Loan, Offset, RecentMap, SortedSet, Spares, Token};
 use broker_codecs::{FollowerPosition, LeaderData};
 use network::STREAM_REQUESTS_MAX;
 use shard_messages::PartitionKey;
@@ -37,7 +37,7 @@ pub(super) struct Stream {
     /// Partitions that are to be acknowledged once they have stored the records below an offset.
     storing: Vec<Storing>,
     /// Partitions with a cursor that have done so, each once. They need no sorting.
-    stored: Vec<PartitionKey>,
+    stored: Vec<Bookmark<PartitionKey>>,
     /// The responses since the last request. The next one waits for the partitions of the first.
     unconfirmed: u32,
     awaited: usize,
@@ -45,12 +45,14 @@ pub(super) struct Stream {
     /// Whether a position may have changed.
     has_changes: bool,
     window: Window,
-    spare_positions: Vec<(PartitionKey, Option<FollowerPosition>)>,
+    spare_positions: Spares<(PartitionKey, Option<FollowerPosition>)>,
 }
 
 #[derive(Debug)]
 struct Storing {
-    key: PartitionKey,
+    /// The partition among the cursors, and its [`Cursor::log`].
+    mark: Bookmark<PartitionKey>,
+    log: Token,
     end: Offset,
     /// Whether its records were appended in this turn, so that they cannot be written yet.
     is_new: bool,
@@ -58,6 +60,8 @@ struct Storing {
 
 #[derive(Debug)]
 struct Cursor {
+    /// See [`crate::replicas::StreamedLog`].
+    log: Token,
     /// The request that has started the partition. Responses to earlier ones are stale.
     since: u32,
     /// The leader epoch, the offset at which the next records continue, and the log start offset in
@@ -140,14 +144,17 @@ impl Stream {
         key: PartitionKey,
         data: &LeaderData,
     ) -> Option<Applied> {
-        let cursor = self.cursors.get_mut(&key)?;
+        let mut mark = self.cursors.bookmark(key);
+        let cursor = self.cursors.marked_mut(&mut mark)?;
         // A gap is valid only where the leader has read from this replica's own fetch offset. A
         // batch starts with its base offset.
         let is_adjacent = !cursor.is_continued
             || data.records.is_empty()
             || data.records.starts_with(&cursor.expected.offset.0.to_be_bytes());
-        let end =
-            if is_adjacent { logs.on_streamed(cx, key, cursor.expected, data) } else { Ok(None) };
+        let end = match is_adjacent {
+            true => logs.on_streamed(cx, (key, cursor.log), cursor.expected, data),
+            false => Ok(None),
+        };
         match end {
             Ok(Some(offset)) if offset < data.high_watermark => self.stop(key),
             // A high watermark needs no acknowledgement, because the leader knows what it has sent.
@@ -159,7 +166,7 @@ impl Stream {
             }
             Ok(Some(offset)) if offset > cursor.expected.offset => {
                 (cursor.expected.offset, cursor.is_continued) = (offset, true);
-                self.add_storing(key, true);
+                self.add_storing(mark, true);
                 return None;
             }
             _ => self.stop(key),
@@ -180,16 +187,22 @@ impl Stream {
     /// The partition is acknowledged once it has stored what it has received.
     #[cold]
     pub(super) fn await_storing(&mut self, key: PartitionKey) {
-        self.add_storing(key, false);
+        self.add_storing(self.cursors.bookmark(key), false);
     }
 
     #[inline(always)]
-    fn add_storing(&mut self, key: PartitionKey, is_new: bool) {
-        let Some(cursor) = self.cursors.get_mut(&key) else {
-            return self.storing.push(Storing { key, end: Offset(i64::MAX), is_new: false });
+    fn add_storing(&mut self, mut mark: Bookmark<PartitionKey>, is_new: bool) {
+        let Some(cursor) = self.cursors.marked_mut(&mut mark) else {
+            let (log, end) = (Token::NONE, Offset(i64::MAX));
+            return self.storing.push(Storing { mark, log, end, is_new: false });
         };
         if !std::mem::replace(&mut cursor.is_listed, true) {
-            self.storing.push(Storing { key, end: cursor.expected.offset, is_new });
+            self.storing.push(Storing {
+                mark,
+                log: cursor.log,
+                end: cursor.expected.offset,
+                is_new,
+            });
         }
         if self.unconfirmed == 1 && cursor.awaited_by.replace(self.requests) != Some(self.requests)
         {
@@ -202,7 +215,7 @@ impl Stream {
 impl Stream {
     /// The partitions with records that cannot be acknowledged yet.
     pub(super) fn storing(&self) -> impl ExactSizeIterator<Item = PartitionKey> {
-        self.storing.iter().map(|it| it.key)
+        self.storing.iter().map(|it| it.mark.key)
     }
 
     /// Notes the partitions that have stored records, and adds those without a cursor to `stale`.
@@ -211,24 +224,27 @@ impl Stream {
     pub(super) fn poll(&mut self, logs: &impl StreamedLogs, stale: &mut StaleKeys) -> bool {
         let (mut kept, mut has_progress) = (0, false);
         for index in 0..self.storing.len() {
-            let Storing { key, mut end, is_new } = self.storing[index];
-            if !is_new && !logs.is_storing(key, end) {
+            let Storing { mark, log, end, is_new } = &mut self.storing[index];
+            let log = (mark.key, *log);
+            if !std::mem::take(is_new) && !logs.is_storing(log, *end) {
                 has_progress = true;
-                let Some(cursor) = self.cursors.get_mut(&key) else {
-                    stale.insert(key);
+                let Some(cursor) = self.cursors.marked_mut(mark) else {
+                    stale.insert(mark.key);
                     continue;
                 };
                 if !std::mem::replace(&mut cursor.is_stored, true) {
-                    self.stored.push(key);
+                    self.stored.push(*mark);
                 }
                 self.awaited -= usize::from(cursor.awaited_by.take() == Some(self.requests));
-                let stored = std::mem::replace(&mut end, cursor.expected.offset);
-                cursor.is_listed = end > stored && logs.is_storing(key, end);
+                let stored = std::mem::replace(end, cursor.expected.offset);
+                cursor.is_listed = *end > stored && logs.is_storing(log, *end);
                 if !cursor.is_listed {
                     continue;
                 }
             }
-            self.storing[kept] = Storing { key, end, is_new: false };
+            if kept < index {
+                self.storing.swap(kept, index);
+            }
             kept += 1;
         }
         self.storing.truncate(kept);
@@ -261,8 +277,7 @@ impl Stream {
     ) -> Option<bool> {
         // A blocked partition makes no progress that would list it, but it must leave the session.
         stale.extend(self.storing().filter(|key| logs.is_blocked(*key)));
-        let mut positions = std::mem::take(&mut self.spare_positions);
-        positions.reserve(self.stored.len());
+        let mut positions = self.spare_positions.take_for(self.stored.len());
         self.acknowledge_stored(stale, logs, &mut positions);
         let acknowledged = positions.len();
         for &key in stale.sorted() {
@@ -282,8 +297,8 @@ impl Stream {
             }
         }
         let update = session.update(positions.drain(..))?;
-        base::reset(&mut positions);
-        (self.spare_positions, self.has_changes) = (positions, false);
+        self.spare_positions.recycle(positions);
+        self.has_changes = false;
         Some(self.unconfirmed > 0 || !update.changed.is_empty() || !update.forgotten.is_empty())
     }
 
@@ -296,8 +311,9 @@ impl Stream {
         positions: &mut Vec<(PartitionKey, Option<FollowerPosition>)>,
     ) {
         let (others, mut unacknowledged) = (stale.sorted(), Vec::new());
-        for &key in &self.stored {
-            let Some(cursor) = self.cursors.get_mut(&key) else {
+        for mark in &mut self.stored {
+            let key = mark.key;
+            let Some(cursor) = self.cursors.marked_mut(mark) else {
                 unacknowledged.push(key);
                 continue;
             };
@@ -328,6 +344,7 @@ impl Stream {
         }
         let (expected, since) = (logs.position(key)?, self.requests);
         let cursor = Cursor {
+            log: logs.find(key),
             since,
             expected,
             is_continued: false,
@@ -372,7 +389,7 @@ impl Cursor {
         key: PartitionKey,
         logs: &impl StreamedLogs,
     ) -> Option<FollowerPosition> {
-        let position = logs.acknowledgement(key, self.expected)?;
+        let position = logs.acknowledgement((key, self.log), self.expected)?;
         // A sync that `flush.messages` makes due does not revoke an acknowledgement.
         self.acknowledged = self.acknowledged.max(position.offset);
         self.expected.log_start = position.log_start;

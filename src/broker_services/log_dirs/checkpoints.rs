@@ -7,12 +7,11 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
+use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet};
 use broker_replicas::mail::Requester;
-use commitlog::CheckpointKind;
 use shard_messages::CheckpointReport;
 
-use super::ledger::Ledger;
+use super::ledger::{File, Ledger};
 
 /// How long a round waits for periodic reports. A later one is written in the next interval.
 const COLLECTION_TIME: Duration = Duration::from_millis(100);
@@ -45,6 +44,8 @@ pub(super) struct CheckpointRounds {
     refused_since: Option<Instant>,
     retry_at: Option<Instant>,
     is_round_due: bool,
+    /// Whether the current round formats its files in one turn.
+    is_urgent: bool,
     closed_shards: usize,
     /// Directories with a log that was not closed cleanly.
     unclean: SortedSet<u16>,
@@ -130,16 +131,28 @@ impl CheckpointRounds {
             && self.unrecovered.get(&directory).is_none_or(|logs| *logs == 0)
     }
 
-    /// Starts a round if one is due.
-    pub(super) fn begin_round(&mut self) -> bool {
+    /// Starts a round if one is due. It takes over one whose files are still being formatted.
+    pub(super) fn begin_round(&mut self, directories: u16) -> bool {
         if self.is_round_due {
+            self.is_urgent = self.is_formatting()
+                || self.is_final()
+                || self.next.iter().any(|request| request.is_awaited);
             self.current.append(&mut self.next);
-            self.ledger.remove_withdrawn();
             if self.is_final() {
                 self.ledger.mark_changed();
             }
+            self.ledger.start_formatting(directories);
         }
         std::mem::take(&mut self.is_round_due)
+    }
+
+    pub(super) fn is_formatting(&self) -> bool {
+        self.ledger.is_formatting()
+    }
+
+    /// Continues with the entries of `count` logs. After the last, it returns the round's files.
+    pub(super) fn format(&mut self, count: usize) -> Option<Vec<File>> {
+        self.ledger.format(if self.is_urgent { usize::MAX } else { count })
     }
 
     /// No write is in progress. Returns the requests that are complete.
@@ -163,11 +176,11 @@ impl CheckpointRounds {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        let backlog = self.backlog.front().map(|_| Instant::ZERO);
-        Instant::earliest([backlog, self.retry_at, self.collection.map(|(until, _)| until)])
+        let work = (!self.backlog.is_empty() || self.is_formatting()).then_some(Instant::ZERO);
+        Instant::earliest([work, self.retry_at, self.collection.map(|(until, _)| until)])
     }
 
-    /// Returns whether a round is due: a refused one, or that of the periodic reports.
+    /// Returns whether a round continues or is due: a refused one, or that of the periodic reports.
     pub(super) fn on_time(&mut self, now: Instant) -> bool {
         let is_retry = self.retry_at.take_if(|at| *at <= now).is_some();
         let has_collected = self.backlog.is_empty()
@@ -175,16 +188,7 @@ impl CheckpointRounds {
             && !self.next.is_empty()
             && self.has_all_reports();
         self.is_round_due |= (is_retry || has_collected) && self.closed_shards == 0;
-        self.is_round_due
-    }
-
-    /// The content of one checkpoint file, if this round must write it.
-    pub(super) fn take_entries(
-        &mut self,
-        directory: u16,
-        kind: CheckpointKind,
-    ) -> Option<Vec<(TopicPartition, Offset)>> {
-        self.ledger.take_changed(directory, kind)
+        self.is_round_due || self.is_formatting()
     }
 
     pub(super) fn has_all_reports(&self) -> bool {
@@ -194,9 +198,23 @@ impl CheckpointRounds {
 
 #[cfg(test)]
 mod tests {
-    use base::Token;
+    use base::{Token, TopicPartition};
+    use commitlog::CheckpointKind;
 
     use super::*;
+
+    /// The files of the round that is due.
+    fn run(rounds: &mut CheckpointRounds) -> Option<Vec<File>> {
+        rounds.begin_round(1).then(|| rounds.format(usize::MAX).unwrap())
+    }
+
+    fn entries(
+        rounds: &mut CheckpointRounds,
+        kind: CheckpointKind,
+    ) -> Vec<(TopicPartition, Offset)> {
+        let (_, _, text) = run(rounds).unwrap().into_iter().find(|it| it.1 == kind).unwrap();
+        commitlog::parse_offsets(&text).unwrap()
+    }
 
     fn from(shard: u16) -> Requester {
         Requester { shard: ShardId(shard), id: Token::NONE }
@@ -219,34 +237,37 @@ mod tests {
     fn a_report_is_acknowledged_by_a_round_that_began_after_it() {
         let mut rounds = CheckpointRounds::new(2);
         rounds.on_report(from(0), report(1, false));
-        assert!(!rounds.begin_round(), "the logs of shard 1 would be dropped");
+        assert!(run(&mut rounds).is_none(), "the logs of shard 1 would be dropped");
         rounds.on_report(from(1), report(2, false));
-        assert!(rounds.begin_round());
+        assert!(run(&mut rounds).is_some());
         rounds.on_report(from(0), report(3, false));
         assert_eq!(rounds.end_round(), [(from(0), Offset(1)), (from(1), Offset(2))]);
-        assert!(rounds.begin_round());
+        assert!(run(&mut rounds).is_some());
         assert_eq!(rounds.end_round(), [(from(0), Offset(3))]);
-        assert!(!rounds.begin_round());
+        assert!(run(&mut rounds).is_none());
     }
 
     #[test]
     fn the_periodic_reports_of_an_interval_share_one_round() {
         let mut rounds = CheckpointRounds::new(3);
         (0..3).for_each(|shard| rounds.on_report(from(shard), report(0, false)));
-        assert!(rounds.begin_round() && rounds.end_round().len() == 3);
+        assert!(run(&mut rounds).is_some() && rounds.end_round().len() == 3);
         let periodic = || CheckpointReport { is_periodic: true, ..report(1, false) };
         // The shards that are in time and late, and the reports that the round covers.
         for (in_time, late, covered) in [(3, 0, 3), (1, 2, 1), (0, 0, 2), (0, 0, 0)] {
             rounds.start_collection(Instant::ZERO);
             for shard in 0..in_time {
-                assert!(!rounds.begin_round());
+                assert!(run(&mut rounds).is_none());
                 rounds.on_report(from(shard), periodic());
             }
             assert_eq!(rounds.next_timer().is_none(), in_time == 3);
             rounds.on_time(Instant::ZERO + COLLECTION_TIME);
-            assert_eq!((rounds.begin_round(), rounds.end_round().len()), (covered > 0, covered));
+            assert_eq!(
+                (run(&mut rounds).is_some(), rounds.end_round().len()),
+                (covered > 0, covered)
+            );
             (0..late).for_each(|shard| rounds.on_report(from(1 + shard), periodic()));
-            assert!(!rounds.begin_round());
+            assert!(run(&mut rounds).is_none());
         }
     }
 
@@ -278,9 +299,21 @@ mod tests {
                 true => rounds.on_report(from(0), report(1, false)),
                 false => rounds.apply_backlog(3),
             }
-            assert!(rounds.begin_round() && rounds.next_timer().is_none());
-            assert_eq!(rounds.take_entries(0, CheckpointKind::Replication).unwrap().len(), 5);
+            assert_eq!(entries(&mut rounds, CheckpointKind::Replication).len(), 5);
+            assert_eq!(rounds.next_timer(), None);
         }
+    }
+
+    #[test]
+    fn a_round_is_formatted_in_slices_until_another_becomes_due() {
+        let mut rounds = CheckpointRounds::new(1);
+        let positions = Some((0..5).map(position).collect());
+        rounds.on_report(from(0), CheckpointReport { positions, ..report(1, false) });
+        assert!(rounds.begin_round(1) && rounds.format(2).is_none());
+        assert!(rounds.next_timer() == Some(Instant::ZERO) && rounds.on_time(Instant::ZERO));
+        rounds.on_report(from(0), report(2, false));
+        assert!(rounds.begin_round(1) && rounds.format(2).is_some());
+        assert_eq!(rounds.end_round(), [(from(0), Offset(1)), (from(0), Offset(2))]);
     }
 
     #[test]
@@ -292,25 +325,26 @@ mod tests {
             CheckpointReport { positions: Some(vec![log]), ..report(0, false) },
         );
         rounds.on_report(from(0), report(0, true));
-        assert!(rounds.begin_round());
-        assert_eq!(rounds.take_entries(0, CheckpointKind::LogStartOffset), Some(expected));
+        assert_eq!(entries(&mut rounds, CheckpointKind::LogStartOffset), expected);
     }
 
     #[test]
     fn a_refused_round_completes_nothing_and_is_repeated_for_awaited_requests() {
         let (mut rounds, mut now) = (CheckpointRounds::new(1), Instant::ZERO);
         rounds.on_report(from(0), report(1, false));
-        assert!(rounds.begin_round());
+        assert!(run(&mut rounds).is_some());
         assert_eq!((rounds.on_refused(now), rounds.next_timer()), (Duration::ZERO, None));
         rounds.on_report(from(0), CheckpointReport { is_awaited: true, ..report(2, false) });
         for attempt in 0..3 {
-            assert!(rounds.end_round().is_empty() && rounds.begin_round());
+            assert!(rounds.end_round().is_empty() && run(&mut rounds).is_some());
             assert_eq!(rounds.on_refused(now), RETRY_BACKOFF * attempt);
-            assert!(rounds.end_round().is_empty() && !rounds.begin_round() && !rounds.on_time(now));
+            assert!(
+                rounds.end_round().is_empty() && run(&mut rounds).is_none() && !rounds.on_time(now)
+            );
             now = now + RETRY_BACKOFF;
             assert!(rounds.on_time(now));
         }
-        assert!(rounds.begin_round());
+        assert!(run(&mut rounds).is_some());
         assert_eq!(rounds.end_round(), [(from(0), Offset(2))]);
     }
 
@@ -321,7 +355,7 @@ mod tests {
         rounds.on_report(from(0), unclean);
         assert!(!rounds.is_cleanly_closed(0));
         rounds.on_report(from(1), report(0, true));
-        assert!(rounds.begin_round() && rounds.is_cleanly_closed(0));
+        assert!(run(&mut rounds).is_some() && rounds.is_cleanly_closed(0));
         assert!(!rounds.is_cleanly_closed(1));
     }
 
@@ -342,6 +376,6 @@ mod tests {
         let mut rounds = CheckpointRounds::new(2);
         rounds.on_report(from(0), CheckpointReport { positions: None, ..report(0, true) });
         rounds.on_report(from(1), report(0, true));
-        assert!(rounds.is_final() && !rounds.begin_round());
+        assert!(rounds.is_final() && run(&mut rounds).is_none());
     }
 }

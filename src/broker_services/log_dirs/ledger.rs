@@ -3,13 +3,31 @@
 //! It is kept by log and not by shard, because a log can change its shard. An entry stays until its
 //! log is withdrawn, and only a later report of that log changes it.
 
+use std::ops::Bound::{Excluded, Unbounded};
+
 use base::{Offset, SortedMap, TopicPartition};
-use commitlog::CheckpointKind;
+use commitlog::{CheckpointKind, OffsetsWriter};
 use shard_messages::LogPosition;
+
+/// A checkpoint file: the index of its log directory, its kind and its content.
+pub(super) type File = (u16, CheckpointKind, String);
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     by_directory: SortedMap<u16, Entries>,
+    /// The directories whose files are being formatted, and those of the others.
+    drafts: Vec<Draft>,
+    formatted: Vec<File>,
+}
+
+/// The due files of one log directory. A report that arrives meanwhile can still change the entries
+/// that they lack, which then are only more recent.
+#[derive(Debug)]
+struct Draft {
+    directory: u16,
+    files: Vec<(CheckpointKind, OffsetsWriter)>,
+    /// The last log that they list.
+    last: Option<TopicPartition>,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +56,64 @@ impl Ledger {
         }
     }
 
-    pub(super) fn remove_withdrawn(&mut self) {
+    /// Starts to format the files that differ from the last ones, in this many directories. The
+    /// high watermarks are written in any case, so that an idle node notices a failed disk.
+    pub(super) fn start_formatting(&mut self, directories: u16) {
+        let mut abandoned = Vec::from_iter(self.formatted.drain(..).map(|file| (file.0, file.1)));
+        for Draft { directory, files, .. } in &self.drafts {
+            abandoned.extend(files.iter().map(|(kind, _)| (*directory, *kind)));
+        }
+        let draft = |directory| {
+            let written = &mut self.by_directory.entry(directory).or_default().written;
+            written.retain(|kind| !abandoned.contains(&(directory, *kind)));
+            let is_due = |it: &_| *it == CheckpointKind::Replication || !written.contains(it);
+            let due = CheckpointKind::ALL.into_iter().filter(is_due);
+            let files = due.map(|kind| (kind, OffsetsWriter::default())).collect();
+            *written = CheckpointKind::ALL.to_vec();
+            Draft { directory, files, last: None }
+        };
+        self.drafts = (0..directories).rev().map(draft).collect();
+    }
+
+    pub(super) fn is_formatting(&self) -> bool {
+        !self.drafts.is_empty()
+    }
+
+    /// Formats the entries of about `count` logs. After the last, it returns the files, which the
+    /// caller must write.
+    pub(super) fn format(&mut self, count: usize) -> Option<Vec<File>> {
+        self.format_slice(count, true)
+    }
+
+    fn format_slice(&mut self, mut count: usize, finds_withdrawn: bool) -> Option<Vec<File>> {
+        while let Some(Draft { directory, files, last }) = self.drafts.last_mut() {
+            let positions = &self.by_directory[directory].positions;
+            let rest = positions.range((last.as_ref().map_or(Unbounded, Excluded), Unbounded));
+            let mut listed: Option<&TopicPartition> = None;
+            for (partition, log) in rest {
+                if finds_withdrawn && log.registration.is_withdrawn() {
+                    return self.format_without_withdrawn();
+                }
+                if count == 0 {
+                    *last = listed.cloned().or(last.take());
+                    return None;
+                }
+                for (kind, file) in &mut *files {
+                    offset(*kind, log).into_iter().for_each(|it| file.push(partition, it));
+                }
+                (listed, count) = (Some(partition), count - 1);
+            }
+            let finished = files.drain(..).map(|(kind, file)| (*directory, kind, file.finish()));
+            self.formatted.extend(finished);
+            self.drafts.pop();
+        }
+        Some(std::mem::take(&mut self.formatted))
+    }
+
+    /// A removed log can make further files due. They are formatted at once and with the logs that
+    /// other shards withdraw meanwhile, or a long series of deletions could postpone them.
+    #[cold]
+    fn format_without_withdrawn(&mut self) -> Option<Vec<File>> {
         for Entries { positions, written } in self.by_directory.values_mut() {
             positions.retain(|_, log| {
                 let is_withdrawn = log.registration.is_withdrawn();
@@ -48,21 +123,8 @@ impl Ledger {
                 !is_withdrawn
             });
         }
-    }
-
-    /// The entries of a file that the caller must write, because they differ from the last ones.
-    /// The high watermarks are written in any case, so that an idle node notices a failed disk.
-    pub(super) fn take_changed(
-        &mut self,
-        directory: u16,
-        kind: CheckpointKind,
-    ) -> Option<Vec<(TopicPartition, Offset)>> {
-        let Entries { positions, written } = self.by_directory.entry(directory).or_default();
-        let entry = |log: &LogPosition| Some((log.partition.clone(), offset(kind, log)?));
-        let is_changed = !written.contains(&kind);
-        written.extend(is_changed.then_some(kind));
-        let is_due = is_changed || kind == CheckpointKind::Replication;
-        is_due.then(|| positions.values().filter_map(entry).collect())
+        self.start_formatting(self.drafts[0].directory + 1);
+        self.format_slice(usize::MAX, false)
     }
 
     /// No file is known to match.
@@ -102,10 +164,73 @@ mod tests {
         }
     }
 
+    fn offsets(files: Vec<File>, wanted: CheckpointKind) -> Option<Vec<i64>> {
+        let (_, _, text) = files.into_iter().find(|file| (file.0, file.1) == (0, wanted))?;
+        Some(commitlog::parse_offsets(&text).unwrap().iter().map(|(_, it)| it.0).collect())
+    }
+
+    fn files(ledger: &mut Ledger) -> Vec<File> {
+        ledger.start_formatting(1);
+        ledger.format(usize::MAX).unwrap()
+    }
+
     fn recovery_points(ledger: &mut Ledger) -> Option<Vec<i64>> {
-        ledger.remove_withdrawn();
-        let entries = ledger.take_changed(0, CheckpointKind::RecoveryPoint)?;
-        Some(entries.iter().map(|(_, offset)| offset.0).collect())
+        offsets(files(ledger), CheckpointKind::RecoveryPoint)
+    }
+
+    /// Five logs, whose offsets are their indexes, after their first checkpoint.
+    fn five_logs() -> (Ledger, impl Fn(i32, i64) -> LogPosition) {
+        let (mut ledger, logs) = (Ledger::default(), [(); 5].map(|()| Registration::default()));
+        let at = move |index: i32, offset| LogPosition {
+            partition: name(index),
+            high_watermark: Offset(offset),
+            ..position(&logs[index as usize], offset)
+        };
+        (0..5).for_each(|index| ledger.update(at(index, index.into())));
+        files(&mut ledger);
+        (ledger, at)
+    }
+
+    #[test]
+    fn files_are_formatted_in_slices_and_a_report_in_between_makes_them_due_again() {
+        let (mut ledger, at) = five_logs();
+        ledger.start_formatting(2);
+        assert_eq!([2, 0, 2].map(|count| ledger.format(count)), [None, None, None]);
+        [0, 4].into_iter().for_each(|index| ledger.update(at(index, 9)));
+        let formatted = ledger.format(2).unwrap();
+        assert_eq!((formatted.len(), ledger.is_formatting()), (1 + 4, false));
+        assert_eq!(offsets(formatted, CheckpointKind::Replication), Some(vec![0, 1, 2, 3, 9]));
+        assert_eq!(recovery_points(&mut ledger), Some(vec![9, 1, 2, 3, 9]));
+    }
+
+    #[test]
+    fn a_withdrawn_log_leaves_the_files_that_were_not_due_in_the_same_round() {
+        let (mut ledger, at) = five_logs();
+        at(3, 3).registration.withdraw();
+        ledger.start_formatting(1);
+        assert_eq!(ledger.format(2), None);
+        let formatted = ledger.format(2).unwrap();
+        assert_eq!(offsets(formatted, CheckpointKind::RecoveryPoint), Some(vec![0, 1, 2, 4]));
+    }
+
+    #[test]
+    fn a_withdrawn_log_makes_no_file_of_another_directory_due() {
+        let (mut ledger, at) = five_logs();
+        let mut files_of_the_other = || {
+            ledger.start_formatting(2);
+            ledger.format(usize::MAX).unwrap().iter().filter(|file| file.0 == 1).count()
+        };
+        assert_eq!(files_of_the_other(), 4);
+        at(3, 3).registration.withdraw();
+        assert_eq!(files_of_the_other(), 1);
+    }
+
+    #[test]
+    fn the_files_of_an_abandoned_round_stay_due() {
+        let (mut ledger, at) = five_logs();
+        ledger.update(at(0, 9));
+        ledger.start_formatting(1);
+        assert_eq!(recovery_points(&mut ledger), Some(vec![9, 1, 2, 3, 4]));
     }
 
     #[test]
@@ -127,7 +252,8 @@ mod tests {
         let (mut ledger, log) = (Ledger::default(), Registration::default());
         let mut due = |recovery_point, is_refused| {
             ledger.update(position(&log, recovery_point));
-            let due = CheckpointKind::ALL.map(|kind| ledger.take_changed(0, kind).is_some());
+            let files = files(&mut ledger);
+            let due = CheckpointKind::ALL.map(|kind| files.iter().any(|file| file.1 == kind));
             if is_refused {
                 ledger.mark_changed();
             }

@@ -12,7 +12,7 @@ use broker_replicas::logs::POSITIONS_PER_TURN;
 use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
 use broker_replicas::topics::METADATA_TOPIC;
-use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
+use commitlog::{Directory, DirectoryEvent, DirectoryStep};
 use io_api::{Effect, FileEffect, FileOutcome};
 use shard_messages::{
     CheckpointReport, DiskSpace, LogDirectory, Message, Published, Reply, Request,
@@ -20,6 +20,7 @@ use shard_messages::{
 
 use super::checkpoints::CheckpointRounds;
 use super::inventory::inventory;
+use super::ledger::File;
 use super::reserve::Reserve;
 use super::set_aside::SetAsideRetention;
 use super::strays::{self, Replicas};
@@ -296,19 +297,23 @@ impl LogDirManager {
 
     fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
         self.first_view.take_if(|_| self.rounds.has_all_reports());
-        while self.is_idle() {
-            for (requester, settled) in self.rounds.end_round() {
-                cx.reply(requester, Reply::Checkpointed(settled));
+        while self.is_idle() || self.rounds.is_formatting() {
+            let is_formatting = self.rounds.is_formatting();
+            if !is_formatting {
+                for (requester, settled) in self.rounds.end_round() {
+                    cx.reply(requester, Reply::Checkpointed(settled));
+                }
             }
-            if !self.rounds.begin_round() {
+            if !self.rounds.begin_round(self.directories.len() as u16) && !is_formatting {
                 return self.rounds.is_final().then_some(LogDirEvent::Closed);
             }
-            self.write_checkpoints(cx);
+            let files = self.rounds.format(POSITIONS_PER_TURN.count(cx.setup.tuning))?;
+            self.write_checkpoints(cx, files);
         }
         None
     }
 
-    fn write_checkpoints(&mut self, cx: &mut Context<'_>) {
+    fn write_checkpoints(&mut self, cx: &mut Context<'_>, mut files: Vec<File>) {
         let directories = (0..).zip(&mut self.directories).zip(&self.found);
         for ((index, directory), _) in directories.filter(|(_, found)| found.offline.is_none()) {
             if self.rounds.is_final() && !self.rounds.is_cleanly_closed(index) {
@@ -316,10 +321,8 @@ impl LogDirManager {
                 tracing::warn!(%directory, "not every log is closed, the next start recovers them");
             }
             with_files(cx, index, |out| {
-                for kind in CheckpointKind::ALL {
-                    if let Some(entries) = self.rounds.take_entries(index, kind) {
-                        directory.write_checkpoint(kind, entries, out);
-                    }
+                for (_, kind, text) in files.extract_if(.., |file| file.0 == index) {
+                    directory.write_checkpoint(kind, text, out);
                 }
                 if self.rounds.is_cleanly_closed(index) {
                     directory.close(self.broker_epoch, out);

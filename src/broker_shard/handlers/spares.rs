@@ -16,6 +16,7 @@ pub(super) struct SpareStates<T>(Vec<Box<T>>);
 pub(super) struct SpareFetches {
     pub(super) positions: Spares<(FetchKey, FetchPosition)>,
     pub(super) results: Spares<(FetchKey, Fetched)>,
+    pub(super) borrowed_results: Spares<(FetchKey, &'static Fetched)>,
     pub(super) states: SpareStates<IncrementalFetch>,
 }
 

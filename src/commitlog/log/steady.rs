@@ -5,15 +5,24 @@
 
 use std::ops::{Deref, DerefMut};
 
-use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset};
+use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, SpareQueues};
 use records::{Batch, BatchHeader, Stamp};
 
 use super::append::check_size;
 use super::{AppendError, EndRead, Log, Pacing};
-use crate::appender::BatchBytes;
+use crate::appender::{BatchBytes, Write};
+use crate::producers::Change;
 use crate::reader::ReadRequest;
 use crate::step::LogEffects;
 use crate::syncer::SyncNeed;
+
+/// The queues that a log needs only from an append until its write has completed. The logs of a
+/// shard share them.
+#[derive(Debug, Default)]
+pub struct WriteQueues {
+    writes: SpareQueues<Write>,
+    changes: SpareQueues<Change>,
+}
 
 /// A [`Log`] that remembers whether it is *steady*: it is open and intact, and has no transaction,
 /// sync, seal, timer or change of its epochs to attend to.
@@ -83,6 +92,13 @@ impl DerefMut for SteadyLog {
 
 /// Appends and reads.
 impl SteadyLog {
+    /// Prepares an append. Without this call, the log allocates its own queues.
+    #[inline(always)]
+    pub fn borrow_queues(&mut self, spares: &mut WriteQueues) {
+        self.log.appender.borrow_queue(&mut spares.writes);
+        self.log.producers.borrow_queue(&mut spares.changes);
+    }
+
     /// [`Log::append`] for one batch, which gets the fields of `stamp`.
     ///
     /// # Errors
@@ -111,6 +127,7 @@ impl SteadyLog {
         self.append_batch(now, batch.header(), bytes, u32::MAX)
     }
 
+    #[inline(always)]
     fn append_batch(
         &mut self,
         now: Now,
@@ -149,7 +166,8 @@ impl SteadyLog {
     /// [`crate::LogEvent::Written`]. It declines, with false, if other events could follow.
     ///
     /// This is also where a log is found to be steady again.
-    pub fn try_complete_write(&mut self, out: &mut LogEffects) -> bool {
+    #[inline(always)]
+    pub fn try_complete_write(&mut self, spares: &mut WriteQueues, out: &mut LogEffects) -> bool {
         let log = &mut self.log;
         let Some(summary) = self.summary else {
             let is_complete = log.lifecycle.is_idle() && log.complete_write(out).is_some();
@@ -167,6 +185,8 @@ impl SteadyLog {
         if !log.cache_allowance.covers(log.appended_cache_bytes() + summary.index_bytes as usize) {
             self.deref_mut().trim_caches();
         }
+        self.log.appender.return_queue(&mut spares.writes);
+        self.log.producers.return_queue(&mut spares.changes);
         true
     }
 

@@ -9,7 +9,7 @@ use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::logs::{InvalidBatches, ReplicaEvent};
 use crate::replicas::partition::Drain;
-use crate::replicas::{FollowerLogs, StreamedLogs, follower};
+use crate::replicas::{FollowerLogs, StreamedLog, StreamedLogs, follower};
 
 impl FollowerLogs for ReplicaManager {
     fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
@@ -69,6 +69,10 @@ impl FollowerLogs for ReplicaManager {
 }
 
 impl StreamedLogs for ReplicaManager {
+    fn find(&self, key: PartitionKey) -> Token {
+        self.logs().find(key).unwrap_or(Token::NONE)
+    }
+
     fn confirmation_deadline(&self) -> Option<base::Instant> {
         self.storage.confirmation_deadline()
     }
@@ -76,10 +80,10 @@ impl StreamedLogs for ReplicaManager {
     #[inline(always)]
     fn acknowledgement(
         &self,
-        key: PartitionKey,
+        log: StreamedLog,
         expected: FollowerPosition,
     ) -> Option<FollowerPosition> {
-        let (logs, token) = (self.logs(), self.streamed_at(key, expected)?);
+        let (logs, token) = (self.logs(), self.streamed_at(log, expected)?);
         let (partition, offset) = (&self.partitions[token], logs[token].acknowledgeable_end());
         debug_assert!(offset <= expected.offset, "a stream acknowledges records that it lacks");
         (!follower::is_blocked(logs, partition, token))
@@ -87,29 +91,28 @@ impl StreamedLogs for ReplicaManager {
     }
 
     fn is_blocked(&self, key: PartitionKey) -> bool {
-        self.is_storing(key, Offset(-1))
+        self.is_storing((key, Token::NONE), Offset(-1))
     }
 
     #[inline(always)]
-    fn is_storing(&self, key: PartitionKey, end: Offset) -> bool {
+    fn is_storing(&self, (key, last): StreamedLog, end: Offset) -> bool {
         let logs = self.logs();
-        logs.find(key).is_some_and(|token| {
-            let (log, partition) = (&logs[token], &self.partitions[token]);
-            follower::is_active(logs, partition, token)
-                && (log.acknowledgeable_end() < end.min(log.end_offset())
-                    || follower::is_blocked(logs, partition, token))
-        })
+        let Some(token) = logs.find_again(key, last) else { return false };
+        let (log, partition) = (&logs[token], &self.partitions[token]);
+        follower::is_active(logs, partition, token)
+            && (log.acknowledgeable_end() < end.min(log.end_offset())
+                || follower::is_blocked(logs, partition, token))
     }
 
     #[inline(always)]
     fn on_streamed(
         &mut self,
         cx: &mut Context<'_>,
-        key: PartitionKey,
+        log: StreamedLog,
         expected: FollowerPosition,
         data: &LeaderData,
     ) -> Result<Option<Offset>, String> {
-        let Some(token) = self.streamed_at(key, expected) else { return Ok(None) };
+        let Some(token) = self.streamed_at(log, expected) else { return Ok(None) };
         self.apply_fetched(cx, token, data)
     }
 }
@@ -141,8 +144,8 @@ impl ReplicaManager {
     }
 
     #[inline(always)]
-    fn streamed_at(&self, key: PartitionKey, expected: FollowerPosition) -> Option<Token> {
-        let (logs, token) = (self.logs(), self.logs().find(key)?);
+    fn streamed_at(&self, (key, last): StreamedLog, expected: FollowerPosition) -> Option<Token> {
+        let (logs, token) = (self.logs(), self.logs().find_again(key, last)?);
         let partition = &self.partitions[token];
         let found = (partition.leader_epoch(), logs[token].end_offset());
         let is_expected = found == (expected.leader_epoch, expected.offset);

@@ -1,6 +1,7 @@
 //! The replica manager's side of replication as the leader: follower progress and ISR changes.
 
 use base::{LeaderEpoch, NodeId, Now, SortedMap, Token};
+use io_api::Tunable;
 use replication_rules::{IsrChange, IsrChangeError};
 use shard_messages::{FetchPartition, Follower, PartitionKey};
 
@@ -8,15 +9,24 @@ use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::throttle::Quota;
 
+const LAG_CHECKS_PER_TURN: Tunable = Tunable::new("partitions checked for lag", 1, 512);
+
 impl ReplicaManager {
     /// Limits what is sent to followers outside the ISR.
     pub fn set_leader_quota(&mut self, now: Now, quota: Quota) {
         self.reader.set_quota(now.mono, quota);
     }
 
-    /// Checks every partition for lagging followers.
+    /// Starts to check every partition for lagging followers, unless that is in progress.
     pub fn shrink_isrs(&mut self, cx: &mut Context<'_>) {
-        let led = self.partitions.iter().filter(|(_, partition)| partition.followers().is_some());
+        self.continue_lag_scan(cx, self.lag_scan.unwrap_or(0));
+    }
+
+    #[inline(never)]
+    pub(super) fn continue_lag_scan(&mut self, cx: &mut Context<'_>, from: usize) {
+        let end = from + LAG_CHECKS_PER_TURN.count(cx.setup.tuning);
+        self.lag_scan = (end < self.partitions.slots()).then_some(end);
+        let led = self.partitions.slice(from..end).filter(|(_, it)| it.followers().is_some());
         for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
             self.check_followers(cx, token);
         }
@@ -66,16 +76,16 @@ impl ReplicaManager {
     }
 
     /// Returns whether the follower is in the ISR of all these partitions, and knows that the
-    /// records of earlier leaders are committed.
-    pub(super) fn record_progress(
+    /// records of earlier leaders are committed. Each has its log, if that was found before.
+    pub(super) fn record_progress<'a>(
         &mut self,
         cx: &mut Context<'_>,
         by: Follower,
-        parts: &[FetchPartition],
+        parts: impl ExactSizeIterator<Item = (&'a FetchPartition, Token)>,
     ) -> bool {
-        let mut settled = 0;
-        for part in parts {
-            let Some(token) = self.logs().find(part.key) else { continue };
+        let mut unsettled = parts.len();
+        for (part, last) in parts {
+            let Some(token) = self.logs().find_again(part.key, last) else { continue };
             let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
             if !log.is_open() || !partition.is_leader() {
                 continue;
@@ -88,7 +98,7 @@ impl ReplicaManager {
             let is_settled = partition
                 .followers()
                 .is_some_and(|it| it.is_in_isr(by.node) && part.high_watermark >= it.epoch_start());
-            settled += usize::from(is_settled);
+            unsettled -= usize::from(is_settled);
             if has_regressed || self.operations.has_deletions() {
                 if has_regressed {
                     // A late request from a closed connection. The follower's session corrects it.
@@ -103,7 +113,7 @@ impl ReplicaManager {
                 self.advance(cx, token);
             }
         }
-        settled == parts.len()
+        unsettled == 0
     }
 
     #[inline]

@@ -1,5 +1,7 @@
 //! The replica manager's port for moves of partitions between shards (decision 0067).
 
+use std::ops::Range;
+
 use base::{ShardId, Token};
 use protocol::ErrorCode;
 use shard_messages::{AppendRequest, Operation, PartitionKey, Progress, Reply, Request};
@@ -46,9 +48,21 @@ pub struct MovingReplica {
 
 /// The source.
 impl ReplicaManager {
-    /// The estimated work of each replica that has had any since the last call.
-    pub fn take_work(&self) -> impl Iterator<Item = (Token, u64)> {
-        self.partitions.iter().map(|(token, it)| (token, it.take_work())).filter(|it| it.1 > 0)
+    /// The estimated work of each replica that has had any since the last call. It visits only
+    /// these of the [slots](Self::slot_count).
+    pub fn take_work(&self, slots: Range<usize>) -> impl Iterator<Item = (Token, u64)> {
+        let visited = self.partitions.slice(slots);
+        visited.map(|(token, it)| (token, it.take_work())).filter(|it| it.1 > 0)
+    }
+
+    /// The number of places for replicas, used or not. A scan that spans turns continues by these.
+    pub fn slot_count(&self) -> usize {
+        self.partitions.slots()
+    }
+
+    /// Whether a replica that a scan has visited is still here.
+    pub fn has_replica(&self, token: Token) -> bool {
+        self.partitions.get(token).is_some()
     }
 
     /// Counts what a log has read for a compaction, a recovery or a search.

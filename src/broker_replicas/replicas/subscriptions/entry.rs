@@ -118,13 +118,16 @@ impl Entry {
         }
     }
 
-    /// The partition's current log. A steady log has not been deleted, so it needs no lookup.
+    /// The log that it watches, or [`Token::NONE`].
+    #[inline(always)]
+    pub(super) fn watched(&self) -> Token {
+        self.watched
+    }
+
+    /// The partition's current log.
     #[inline(always)]
     pub(super) fn log(&self, logs: &LogSet) -> Option<Token> {
-        match logs.get(self.watched) {
-            Some(log) if log.steady_epoch().is_some() => Some(self.watched),
-            _ => logs.find(self.partition.part.key),
-        }
+        logs.find_again(self.partition.part.key, self.watched)
     }
 
     /// Sets the position of an active partition, which can make it idle without a read. If its

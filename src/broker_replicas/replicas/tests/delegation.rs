@@ -332,7 +332,7 @@ fn a_long_job_is_awaited_but_another_partition_does_not_wait_for_its_end() {
 fn a_validation_counts_as_work_of_the_shard_that_runs_it() {
     let mut node = Node::new(1, &[]);
     let is_charged = |node: &mut Node| {
-        let own = node.owner.replicas.take_work().map(|it| it.1).sum();
+        let own = node.owner.replicas.take_work(0..usize::MAX).map(|it| it.1).sum();
         [own, node.workers[0].replicas.take_foreign_work()].map(|work| work > LARGE as u64)
     };
     assert_eq!(is_charged(&mut node), [true, false]);

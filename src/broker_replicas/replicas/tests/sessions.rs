@@ -167,6 +167,22 @@ fn lag_in_an_idle_partition_counts_from_the_last_fetch_before_the_append() {
 }
 
 #[test]
+fn the_check_for_lagging_followers_continues_in_the_next_turn() {
+    let mut test = Fixture::followed(513);
+    test.produce(512, 0, batch(b"a"));
+    test.run();
+    test.set_time(100_000);
+    test.replicas.shrink_isrs(&mut test.shard.cx());
+    assert_eq!(
+        (test.replicas.has_isr_changes(), test.replicas.next_timer()),
+        (false, Some(Instant::ZERO))
+    );
+    test.replicas.on_time(&mut test.shard.cx());
+    assert_eq!(Vec::from_iter(test.replicas.take_isr_changes().into_keys()), [key(512)]);
+    assert_ne!(test.replicas.next_timer(), Some(Instant::ZERO));
+}
+
+#[test]
 fn a_follower_outside_the_isr_is_never_idle() {
     let mut test = Fixture::followed(2);
     let (isr, partition_epoch) = (vec![NodeId(1)], 5);
@@ -267,13 +283,17 @@ fn sending_the_high_watermark_makes_a_partition_idle_unless_anything_else_has_ch
     {
         let mut test = Fixture::followed(1);
         let follow = |test: &mut Fixture, offset, sent| {
-            test.replicas.take_work().for_each(drop);
+            test.replicas.take_work(0..usize::MAX).for_each(drop);
             test.follow_with([(0, offset)], |fetch| {
                 let known = fetch.changes[0].1.as_mut().unwrap().known.as_mut().unwrap();
                 (known.high_watermark, fetch.bytes_min) = (Offset(sent), 0);
             });
             let is_reported = !test.report().unwrap().partitions.is_empty();
-            [is_reported, test.replicas.take_work().any(|(_, work)| work > 0), test.active() > 0]
+            [
+                is_reported,
+                test.replicas.take_work(0..usize::MAX).any(|(_, work)| work > 0),
+                test.active() > 0,
+            ]
         };
         test.produce(0, 0, batch(b"a"));
         test.run();
@@ -289,9 +309,9 @@ fn sending_the_high_watermark_makes_a_partition_idle_unless_anything_else_has_ch
 #[test]
 fn a_new_byte_limit_applies_without_a_read_of_idle_partitions() {
     let mut test = Fixture::followed(2);
-    test.replicas.take_work().for_each(drop);
+    test.replicas.take_work(0..usize::MAX).for_each(drop);
     test.follow_with([], |fetch| fetch.mode.bytes_max = 1);
-    assert!(test.replicas.take_work().all(|(_, work)| work == 0));
+    assert!(test.replicas.take_work(0..usize::MAX).all(|(_, work)| work == 0));
     test.produce(0, 0, batch(b"a"));
     assert!(test.report().unwrap().partitions[0].1.exceeds_limit);
 }
@@ -313,9 +333,9 @@ fn a_consumer_reads_a_batch_once() {
     assert_eq!((test.active(), active(&test)), (1, 0), "only the follower may read it");
     test.follow([(0, 1)]);
     assert_eq!(test.report().unwrap().partitions[0].1.bytes as usize, batch(b"a").len());
-    test.replicas.take_work().for_each(drop);
+    test.replicas.take_work(0..usize::MAX).for_each(drop);
     assert!(consume(&mut test, 1));
-    assert_eq!((active(&test), test.replicas.take_work().count()), (0, 0));
+    assert_eq!((active(&test), test.replicas.take_work(0..usize::MAX).count()), (0, 0));
 }
 
 #[test]

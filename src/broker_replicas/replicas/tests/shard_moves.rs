@@ -69,8 +69,10 @@ fn a_forwarded_append_keeps_its_memory_until_it_is_stored_and_can_then_time_out(
 fn the_reads_of_a_share_partition_and_of_the_log_itself_count_as_its_work() {
     let mut test = Fixture::with_bombs(2);
     let token = test.replicas.logs().find(key(0)).unwrap();
-    let worked = |test: &Fixture| Vec::from_iter(test.replicas.take_work().map(|it| it.0));
-    assert_eq!((worked(&test).len(), worked(&test).len()), (2, 0));
+    let worked =
+        |test: &Fixture| Vec::from_iter(test.replicas.take_work(0..usize::MAX).map(|it| it.0));
+    assert_eq!(test.replicas.take_work(1..test.replicas.slot_count()).count(), 1);
+    assert_eq!((worked(&test), worked(&test)), (vec![token], vec![]));
 
     // A search reads the log as a compaction does.
     test.search(1, 1);

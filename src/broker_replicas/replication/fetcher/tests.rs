@@ -13,6 +13,7 @@ use super::super::stream::Stream;
 use super::*;
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
 use crate::replicas::FollowerLogs;
+use crate::replicas::StreamedLog;
 use crate::throttle::Side;
 
 #[derive(Default)]
@@ -77,11 +78,15 @@ impl FollowerLogs for Logs {
 
 /// Takes only results without records.
 impl StreamedLogs for Logs {
+    fn find(&self, _: PartitionKey) -> base::Token {
+        base::Token::NONE
+    }
+
     fn confirmation_deadline(&self) -> Option<Instant> {
         None
     }
 
-    fn acknowledgement(&self, _: PartitionKey, _: FollowerPosition) -> Option<FollowerPosition> {
+    fn acknowledgement(&self, _: StreamedLog, _: FollowerPosition) -> Option<FollowerPosition> {
         self.streamed
     }
 
@@ -89,14 +94,14 @@ impl StreamedLogs for Logs {
         false
     }
 
-    fn is_storing(&self, _: PartitionKey, _: Offset) -> bool {
+    fn is_storing(&self, _: StreamedLog, _: Offset) -> bool {
         false
     }
 
     fn on_streamed(
         &mut self,
         _: &mut Context<'_>,
-        _: PartitionKey,
+        _: StreamedLog,
         expected: FollowerPosition,
         &LeaderData { high_watermark, log_start, .. }: &LeaderData,
     ) -> Result<Option<Offset>, String> {

@@ -91,6 +91,7 @@ impl PendingProduce {
             })
         });
         appends.reserve(request.partitions.len());
+        let share = request.partitions.len() / usize::from(exchange.cx.setup.data_shards);
         let mut partitions = request.partitions.iter_mut();
         for topic in request.topics.iter().filter(|topic| topic.partition_count > 0) {
             let name = topic.name(&request.names);
@@ -118,7 +119,7 @@ impl PendingProduce {
                     let origin = starts_sequence(&records).then(|| origin(exchange));
                     Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
                 });
-                appends.add((), part, || exchange.cx.mail.spares.appends.take());
+                appends.add((), part, || exchange.cx.mail.spares.appends.take_for(share));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
 use base::{PartitionIndex, ShardId};
-use broker_codecs::{FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION, TopicKey};
+use broker_codecs::{FetchKey, FetchPosition, FetchResults, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
@@ -265,11 +265,18 @@ impl FullFetch {
 
     fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
         let (partitions, is_replica) = (self.entries.len(), self.mode.follower.is_some());
-        let mut results = response::start(exchange, session, self.mode.read_committed, partitions);
+        let mut results = FetchResults {
+            session_id: session,
+            read_committed: self.mode.read_committed,
+            partitions: exchange.caches.spare_fetches.results.take_for(partitions),
+        };
         for entry in self.entries {
             results.partitions.push((entry.key, entry.fetched.expect("every owner has replied")));
         }
-        next_stage(exchange, partitions, move |it| response::send(it, results, is_replica));
+        next_stage(exchange, partitions, move |exchange| {
+            response::send(exchange, &results, is_replica);
+            exchange.caches.spare_fetches.results.recycle(results.partitions);
+        });
     }
 
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {

@@ -60,5 +60,5 @@ pub(super) fn fail(exchange: &mut Exchange<'_>, response: ListedResults) {
     let failed = |(key, _)| (key, Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     let partitions = response.listed.into_iter().map(failed).collect();
     let (session_id, read_committed) = (NO_SESSION, response.read_committed);
-    response::send(exchange, FetchResults { session_id, read_committed, partitions }, false);
+    response::send(exchange, &FetchResults { session_id, read_committed, partitions }, false);
 }

@@ -302,22 +302,30 @@ impl IncrementalFetch {
             response::start(exchange, self.session, self.mode.read_committed, results.len());
         let (now, mut bytes) = (exchange.cx.now.mono, 0);
         let session = current(exchange, self.session);
-        for (slot, fetched) in results.drain(..) {
-            if let Some(key) = session.include(slot, &fetched, self.delivery.is_streamed()) {
+        let (is_streamed, is_replica) = (self.delivery.is_streamed(), self.mode.follower.is_some());
+        for (slot, fetched) in &results {
+            if let Some(key) = session.include(*slot, fetched, is_streamed) {
                 bytes += fetched.bytes;
                 response.partitions.push((key.clone(), fetched));
             }
         }
-        if self.mode.follower.is_some() {
+        if is_replica {
             session.window.on_response(now, bytes);
         }
-        let stays_open = self.delivery.stays_open() && !session.window.is_full();
+        let send = |exchange: &mut Exchange<'_>| response::send(exchange, &response, is_replica);
+        let stays_open = if self.delivery.stays_open() && !session.window.is_full() {
+            exchange.respond_and_continue(send)
+        } else {
+            send(exchange);
+            false
+        };
+        response::recycle(exchange, response);
         exchange.cx.mail.spares.session_results.recycle(results);
         if stays_open {
-            return self.respond_and_continue(exchange, response, bytes);
+            self.continue_stream(exchange, bytes)
+        } else {
+            self.recycle(exchange.caches)
         }
-        response::send(exchange, response, self.mode.follower.is_some());
-        self.recycle(exchange.caches);
     }
 
     /// Takes all results. They are sorted only if their order decides which records are sent.
@@ -332,15 +340,17 @@ impl IncrementalFetch {
             results.append(&mut report);
             exchange.cx.mail.spares.session_results.recycle(report);
         }
-        if !self.rejected.is_empty() || results.iter().any(|(_, it)| it.error.is_error()) {
+        let (mut bytes, mut is_unusual) = (0, !self.rejected.is_empty());
+        for (_, fetched) in &results {
+            bytes += u64::from(fetched.bytes);
+            is_unusual |= fetched.error.is_error() | fetched.exceeds_limit;
+        }
+        if is_unusual {
             self.add_errors(exchange, &mut results);
         }
         let session = current(exchange, self.session);
         let room = self.mode.bytes_max.saturating_sub(session.window.bytes().unwrap_or(0));
-        let left = results.iter().try_fold(room, |room, (_, fetched)| {
-            room.checked_sub(fetched.bytes).filter(|_| !fetched.exceeds_limit)
-        });
-        if left.is_none() {
+        if bytes > room.into() || (is_unusual && results.iter().any(|(_, it)| it.exceeds_limit)) {
             results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
         }
         results

@@ -74,7 +74,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     };
     let Some(caller) = caller else {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        return response::send(exchange, results, false);
+        return response::send(exchange, &results, false);
     };
     if let Caller::Follower(follower) = caller
         && request.received.is_none()
@@ -200,7 +200,7 @@ fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse 
     if error.version >= SESSIONS_FIRST_VERSION {
         return FetchResponse { error_code: error.code, ..Default::default() };
     }
-    reject_all(&Fetch::of(&request, error.version), error.code).into_response().0
+    reject_all(&Fetch::of(&request, error.version), error.code).to_response().0
 }
 
 fn reject_all(request: &Fetch, code: ErrorCode) -> FetchResults {

@@ -1,5 +1,7 @@
 //! Sends a Fetch response with the owners' results.
 
+use std::borrow::Borrow;
+
 use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::Fetched;
@@ -11,30 +13,38 @@ use crate::handlers::leader_hints;
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
 
-/// A response without partitions, and with room for this many.
-pub(super) fn start(
+/// A response without partitions, and with room to borrow this many.
+pub(super) fn start<'a>(
     exchange: &mut Exchange<'_>,
     session_id: i32,
     read_committed: bool,
     capacity: usize,
-) -> FetchResults {
-    let partitions = exchange.caches.spare_fetches.results.take_for(capacity);
+) -> FetchResults<&'a Fetched> {
+    let partitions = exchange.caches.spare_fetches.borrowed_results.take_for(capacity);
     FetchResults { session_id, read_committed, partitions }
+}
+
+/// Keeps the allocation of a response from [`start`].
+pub(super) fn recycle(exchange: &mut Exchange<'_>, response: FetchResults<&Fetched>) {
+    // Collecting reuses the vector, for a type that borrows nothing.
+    let empty = response.partitions.into_iter().map_while(|_| None).collect();
+    exchange.caches.spare_fetches.borrowed_results.recycle(empty);
 }
 
 /// The response to a consumer that is over its quota.
 pub(super) fn send_empty(exchange: &mut Exchange<'_>, session_id: i32) {
-    send(
-        exchange,
-        FetchResults { session_id, read_committed: false, partitions: Vec::new() },
-        false,
-    );
+    let partitions = Vec::<(FetchKey, Fetched)>::new();
+    send(exchange, &FetchResults { session_id, read_committed: false, partitions }, false);
 }
 
-pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
+pub(super) fn send<T: Borrow<Fetched>>(
+    exchange: &mut Exchange<'_>,
+    results: &FetchResults<T>,
+    is_replica: bool,
+) {
     // A session keeps the epochs of requests that had a newer version.
     if exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION
-        && results.partitions.iter().any(|(_, fetched)| fetched.diverging().is_some())
+        && results.partitions.iter().any(|(_, fetched)| fetched.borrow().diverging().is_some())
     {
         let (session_id, error_code) = (results.session_id, ErrorCode::UNSUPPORTED_VERSION);
         let response = FetchResponse { session_id, error_code, ..Default::default() };
@@ -48,9 +58,9 @@ pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replic
     }
     let error_codes = 1 + results.partitions.len();
     if exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
-        return exchange.caches.spare_fetches.results.recycle(results.partitions);
+        return;
     }
-    let (mut response, gaps) = results.into_response();
+    let (mut response, gaps) = results.to_response();
     leader_hints::add_to_fetch(exchange, &mut response);
     exchange.respond_with_gaps::<FetchRequest>(&response, gaps);
 }
@@ -59,7 +69,7 @@ pub(super) fn send(exchange: &mut Exchange<'_>, results: FetchResults, is_replic
 pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
     let error_codes = 1 + results.listed.len();
     if !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
-        return send(exchange, results.into(), false);
+        return send(exchange, &FetchResults::from(results), false);
     }
     if exchange.cx.setup.report_interval.is_some() {
         let mut states = results.states.iter();
@@ -92,9 +102,9 @@ pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>
     }
 }
 
-fn traffic_of(partitions: &[(FetchKey, Fetched)], is_replica: bool) -> TopicCounters {
+fn traffic_of<T: Borrow<Fetched>>(partitions: &[(FetchKey, T)], is_replica: bool) -> TopicCounters {
     let mut counters = TopicCounters::default();
-    for (_, fetched) in partitions {
+    for fetched in partitions.iter().map(|(_, it)| it.borrow()) {
         counters.fetch_requests += 1;
         counters.failed_fetch_requests += u64::from(fetched.error.is_error());
         match is_replica {

@@ -2,11 +2,11 @@
 //! repeatedly, and ends with the follower's next request (decision 0068).
 
 use base::{Instant, SortedSet};
-use broker_codecs::{Fetch, FetchKey, FetchResults};
+use broker_codecs::{Fetch, FetchKey};
 use shard_messages::{ReadCause, Readiness};
 
 use super::incremental::{Results, current, fail};
-use super::{locate_as, response};
+use super::locate_as;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::pending_fetch::{
     Delivery, IncrementalFetch, OwnerState, Pause, StreamedFetch, Wait,
@@ -130,16 +130,8 @@ impl IncrementalFetch {
         true
     }
 
-    /// Sends a response with this many bytes of records, and waits for the next one.
-    pub(super) fn respond_and_continue(
-        mut self: Box<Self>,
-        exchange: &mut Exchange<'_>,
-        response: FetchResults,
-        bytes: u32,
-    ) {
-        if !exchange.respond_and_continue(|it| response::send(it, response, true)) {
-            return;
-        }
+    /// Waits for the next response, after one with this many bytes of records.
+    pub(super) fn continue_stream(mut self: Box<Self>, exchange: &mut Exchange<'_>, bytes: u32) {
         let stream = *self.stream();
         self.stream().pause = Pause::None;
         self.cause = ReadCause::Reread;
