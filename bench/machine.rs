@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -69,6 +70,18 @@ pub(crate) fn on_server_core<T: Send>(launch: impl FnOnce() -> T + Send) -> T {
         launch()
     };
     thread::scope(|scope| scope.spawn(pinned).join()).expect("launching does not panic")
+}
+
+/// Confines all threads of a running process to the server's core.
+pub(crate) fn move_to_server_core(pid: u32) -> Result<(), String> {
+    let mut taskset = Command::new("taskset");
+    taskset.args(["--all-tasks", "--pid", "--cpu-list", &SERVER_CORE.to_string()]);
+    let output = taskset.arg(pid.to_string()).output();
+    let output = output.map_err(|error| format!("running taskset: {error}"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(format!("taskset: {}", String::from_utf8_lossy(&output.stderr))),
+    }
 }
 
 fn first_number(path: &str) -> Option<u64> {

@@ -3,6 +3,7 @@
 mod acls;
 mod backlog;
 mod balancing;
+mod capacity;
 mod commands;
 mod compaction;
 pub mod counts;

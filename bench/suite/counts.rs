@@ -3,6 +3,7 @@
 //! `bench counts` prints these for any binary, and `bench suite` stores them.
 
 mod budgets;
+mod producer;
 mod requests;
 mod wide;
 
@@ -51,6 +52,12 @@ const WIDE: Setup = Setup {
     ],
     simulates_caches: true,
     ..COUNTED
+};
+/// Checkpoints and health checks count here, so that a periodic visit of every log shows.
+const DEFAULTS: Setup = Setup {
+    name: "corelane-counted-defaults",
+    settings: &[SETTINGS[0], SETTINGS[1], SETTINGS[4]],
+    ..WIDE
 };
 const SHARDED: Setup = Setup {
     name: "corelane-counted-sharded",
@@ -102,7 +109,7 @@ const REQUESTS: u64 = 1_000;
 const WARMUP_REQUESTS: u64 = 100;
 /// Periodic work on every partition would disturb one round, so the lowest count is used.
 const WIDE_ROUNDS: u64 = 3;
-/// `wide-produce` gets up to this many, until another confirms the lowest within the tolerance.
+/// A wide Produce gets up to this many, until another confirms the lowest within the tolerance.
 const WIDE_ROUNDS_MAX: usize = 12;
 const TOLERANCE: f64 = 0.015;
 /// After a second without appends, a node checks that a log's last page is cached. Under Valgrind
@@ -209,6 +216,7 @@ fn setup(request: Request) -> Setup {
     match request {
         Request::ShardedFetch | Request::ShardedProduce => SHARDED,
         Request::SpreadProduce => SPREAD,
+        Request::SmallBatches => DEFAULTS,
         _ if request.is_wide() => WIDE,
         _ => COUNTED,
     }
@@ -238,7 +246,7 @@ fn count(
     }
     let mut rounds = Vec::new();
     while rounds.len() < rounds_min as usize
-        || (request == Request::WideProduce && needs_another(&rounds, request.roles()))
+        || (request.must_not_pause() && needs_another(&rounds, request.roles()))
     {
         rounds.push(count_round(nodes, (request, &mut send), requests, keep)?);
     }
@@ -276,7 +284,7 @@ fn count_round(
 ) -> Result<Round, String> {
     let mut send =
         |count: u64| (0..count).try_for_each(|_| send().and_then(|()| await_idle(nodes)));
-    if request == Request::WideProduce {
+    if request.must_not_pause() {
         for _ in 0..STARTS_MAX {
             // The first request ends the previous pause, and may be slow.
             send(1)?;

@@ -9,11 +9,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use loadgen::{Compression, Interval, Keys, Partitioner, Rate, Workload, number, run_step};
+use loadgen::{Compression, Interval, Keys, Partitioner, Rate, Step, Workload, number, run_step};
 
 use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
-use crate::servers::Target;
 use crate::statistics::median;
 
 /// The column with the end-to-end p99 in milliseconds.
@@ -22,14 +21,19 @@ const PRODUCERS: u32 = 100;
 const PARTITIONS: u64 = 1_000;
 const RECORDS_PER_SECOND: u64 = 5_000;
 const NORMAL_TOPICS: u32 = 10;
-const NORMAL_RECORDS_PER_SECOND: u64 = 2_000;
+/// Kafka sustains this on two cores.
+const NORMAL_RECORDS_PER_SECOND: u64 = 500;
+/// The prefix of the normal case's topics.
+pub(super) const NORMAL_TOPIC: &str = "normal";
 /// Each consumer commits once in this time.
 const NORMAL_ROUND_SECONDS: f64 = 5.0;
 /// For the few partitions of a smoke run.
 const ROUND_SECONDS_MIN: f64 = 2.0;
-/// The part of the records that Corelane must acknowledge and deliver in time. A server that falls
+/// The part of the records that a server must acknowledge and deliver in time. One that falls
 /// behind gets wider requests, which cost less per record.
 const SUSTAINED: f64 = 0.9;
+/// For the same reason, a server with a higher p99 counts as saturated, even if it keeps the rate.
+const P99_MS_MAX: f64 = 250.0;
 
 /// Server CPU in microseconds per acknowledged record.
 pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
@@ -40,13 +44,30 @@ pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
         producers: PRODUCERS,
         partitioner: Partitioner::RoundRobin,
         fetch_sessions: false,
-        ..Workload::default()
+        ..idempotent()
     };
     measure(session, &topic, load, RECORDS_PER_SECOND, pass)
 }
 
 /// The same for ten applications, each with a topic, keyed and compressed records, and a group.
 pub(super) fn normal_case(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let (load, rate) = (prepare_normal_case(session)?, session.count(NORMAL_RECORDS_PER_SECOND));
+    measure(session, NORMAL_TOPIC, load, rate, session.seconds(NORMAL_ROUND_SECONDS))
+}
+
+/// Runs the normal case until the server is warm, whether it sustains the rate or not.
+pub(super) fn warm_up(
+    session: &mut Session<'_>,
+    load: Workload,
+    records_per_second: u64,
+) -> Result<Measurement, String> {
+    let (rate, seconds) =
+        (session.count(records_per_second), session.seconds(NORMAL_ROUND_SECONDS));
+    Ok(run_rounds(session, NORMAL_TOPIC, load, rate, seconds)?.0)
+}
+
+/// Creates the topics of the normal case unless they exist, and returns its load.
+pub(super) fn prepare_normal_case(session: &mut Session<'_>) -> Result<Workload, String> {
     let load = Workload {
         topics: NORMAL_TOPICS,
         clients_per_topic: true,
@@ -55,16 +76,20 @@ pub(super) fn normal_case(session: &mut Session<'_>) -> Result<Measurement, Stri
         compression: Compression::Lz4,
         groups: 1,
         consumers: 3,
-        ..Workload::default()
+        ..idempotent()
     };
-    let (topic, partitions) = ("normal", session.count(PARTITIONS / u64::from(NORMAL_TOPICS)));
-    for name in load.topic_names(topic) {
-        session.testbed.create_topic(&name, partitions as i32, &[])?;
+    let partitions = session.count(PARTITIONS / u64::from(NORMAL_TOPICS));
+    for name in load.topic_names(NORMAL_TOPIC) {
+        session.testbed.ensure_topic(&name, partitions as i32)?;
     }
-    let rate = session.count(NORMAL_RECORDS_PER_SECOND);
-    measure(session, topic, load, rate, session.seconds(NORMAL_ROUND_SECONDS))
+    Ok(load)
 }
 
+fn idempotent() -> Workload {
+    Workload { linger_ms: 5, idempotence: true, ..Workload::default() }
+}
+
+/// Fails unless the server sustains the rate.
 fn measure(
     session: &mut Session<'_>,
     topic: &str,
@@ -72,13 +97,31 @@ fn measure(
     records_per_second: u64,
     round_seconds: f64,
 ) -> Result<Measurement, String> {
+    let (measured, step) = run_rounds(session, topic, load, records_per_second, round_seconds)?;
+    let rounds = &step.timeline[..measured.rounds.len().min(step.timeline.len())];
+    let last = rounds.iter().rev().take(MEASURED_ROUNDS);
+    let p99 = median(last.filter_map(|it| it.end_to_end_p99_ms).collect());
+    if !session.smoke {
+        let rates = Vec::from_iter(rounds.iter().map(|it| it.records_per_second));
+        let totals = (step.acknowledged, step.consumed.unwrap_or(0));
+        check_sustained(records_per_second, &rates, totals, p99.unwrap_or(f64::INFINITY))?;
+    }
+    let table = p99.map(|it| [(P99.to_owned(), it)].into()).into_iter().collect();
+    Ok(Measurement { table, ..measured })
+}
+
+fn run_rounds(
+    session: &mut Session<'_>,
+    topic: &str,
+    load: Workload,
+    records_per_second: u64,
+    round_seconds: f64,
+) -> Result<(Measurement, Step), String> {
     let round = Duration::from_secs_f64(round_seconds.max(ROUND_SECONDS_MIN));
     let load = Workload {
         // The last round stops the load before this time.
         duration: (session.warmup_max + round * (MEASURED_ROUNDS as u32 + 2)).as_secs_f64(),
         warmup: 0.0,
-        linger_ms: 5,
-        idempotence: true,
         ..load
     };
     let mut cluster = session.testbed.cluster.fork();
@@ -93,16 +136,8 @@ fn measure(
         stop.store(true, Ordering::SeqCst);
         (measured, client.join().expect("a load thread panicked"))
     });
-    let (step, measured) = (step?, measured?);
-    if session.testbed.setup.target == Target::Corelane && !session.smoke {
-        let rates = step.timeline.iter().map(|it| it.records_per_second);
-        let rates = Vec::from_iter(rates.take(measured.rounds.len()));
-        check_sustained(records_per_second, &rates, step.acknowledged, step.consumed.unwrap_or(0))?;
-    }
-    let rounds = step.timeline.iter().take(measured.rounds.len()).rev().take(MEASURED_ROUNDS);
-    let p99 = median(rounds.filter_map(|it| it.end_to_end_p99_ms).collect());
-    let table = p99.map(|it| [(P99.to_owned(), it)].into()).into_iter().collect();
-    Ok(Measurement { table, ..measured })
+    let step = step?;
+    Ok((measured?, step))
 }
 
 /// The client drops its end of `intervals` when it fails or its duration is over.
@@ -126,18 +161,20 @@ fn measure_rounds(
     })
 }
 
-/// Takes the target in records per second, what each round reached, and the totals of the run.
+/// Takes the target in records per second, each round's rate, and the run's totals and p99.
 fn check_sustained(
     target: u64,
     rates: &[f64],
-    acknowledged: u64,
-    consumed: u64,
+    (acknowledged, consumed): (u64, u64),
+    p99_ms: f64,
 ) -> Result<(), String> {
     let rate = rates.iter().rev().take(MEASURED_ROUNDS).sum::<f64>() / MEASURED_ROUNDS as f64;
     if rate < SUSTAINED * target as f64 {
         Err(format!("only {rate:.0} of {target} records/s were acknowledged"))
     } else if (consumed as f64) < SUSTAINED * acknowledged as f64 {
         Err(format!("only {consumed} of {acknowledged} acknowledged records were consumed"))
+    } else if p99_ms > P99_MS_MAX {
+        Err(format!("the server is saturated, with an end-to-end p99 of {p99_ms:.0} ms"))
     } else {
         Ok(())
     }
@@ -150,9 +187,12 @@ mod tests {
     #[test]
     fn the_measured_rounds_and_the_consumer_must_keep_up() {
         let steady = [100.0, 4_000.0, 4_600.0, 5_000.0];
-        assert_eq!(check_sustained(5_000, &steady, 100, 91), Ok(()));
-        assert!(check_sustained(5_000, &steady, 100, 89).unwrap_err().contains("89 of 100"));
+        let check =
+            |rates: &[f64], consumed, p99| check_sustained(5_000, rates, (100, consumed), p99);
+        assert_eq!(check(&steady, 91, 250.0), Ok(()));
+        assert!(check(&steady, 89, 9.0).unwrap_err().contains("89 of 100"));
+        assert!(check(&steady, 100, 251.0).unwrap_err().contains("saturated"));
         let slow = [9_000.0, 4_400.0, 4_400.0, 4_400.0];
-        assert!(check_sustained(5_000, &slow, 100, 100).unwrap_err().contains("4400 of 5000"));
+        assert!(check(&slow, 100, 9.0).unwrap_err().contains("4400 of 5000"));
     }
 }

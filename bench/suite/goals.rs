@@ -16,7 +16,6 @@ pub(super) const GOALS: &[Goal] = &[
     goal("normal", AtMost(0.5), TIME_NOISE),
     goal("normal-p99", AtMost(0.2), TAIL_NOISE),
     goal("zones-p99", AtMost(0.2), TAIL_NOISE),
-    goal("fleet", AtMost(0.48), TIME_NOISE),
     goal("shards-wide", AtMost(3.0), TIME_NOISE),
     // Writes that reach the disks.
     goal("sustained-peak", AtLeast(3.0), TIME_NOISE),

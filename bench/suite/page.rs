@@ -15,8 +15,8 @@ pub(super) use self::goals::goal_table;
 use self::table::{Table, stored};
 use super::goals::has_goal;
 use super::rows::{
-    COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs, id, shard_jobs,
-    sustained_jobs,
+    CAPACITY_JOBS, COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs,
+    id, shard_jobs, sustained_jobs,
 };
 use super::store::Store;
 use super::{counts, scaling, shards};
@@ -60,7 +60,14 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
         .replace("{soak}\n", &soak_table(store));
     let curve = |job: Job| (job.1.target.name(), stored(store, job).unwrap_or_default().table);
     let mut pages = vec![
-        (output.join("benchmarks/scaling.svg"), plot::render(&SCALING_JOBS.map(curve))),
+        (
+            output.join("benchmarks/scaling.svg"),
+            plot::render(&plot::SCALING, &SCALING_JOBS.map(curve)),
+        ),
+        (
+            output.join("benchmarks/capacity.svg"),
+            plot::render(&plot::CAPACITY, &CAPACITY_JOBS.map(curve)),
+        ),
         (output.join("benchmarks.md"), questions),
         (output.join("contributing/goals.md"), goals),
         (output.join("contributing/benchmarking.md"), details),
@@ -220,7 +227,7 @@ mod tests {
             publish(&docs, &store).unwrap();
         }
         let pages = pages(&docs, &store).unwrap();
-        assert_eq!(pages.len(), 5);
+        assert_eq!(pages.len(), 6);
         for (path, text) in pages {
             assert!(
                 fs::read_to_string(&path).is_ok_and(|stored| stored == text),

@@ -13,8 +13,8 @@ use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
 use super::{acls, backlog, balancing, compaction, election, fleet, groups, metadata, monitoring};
+use super::{capacity, scaling, volumes, workloads};
 use super::{native, restart, security, shards, share, soak, sustained, tiered, transactions};
-use super::{scaling, volumes, workloads};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::servers::Target;
 use crate::sustained::Figures;
@@ -135,18 +135,24 @@ pub(super) const ROWS: &[Row] = &[
     FLEET_ROW,
     FLEET_ROW.against((FLEET, OLD_FLEET), "release 0.2.0").named("fleet-release").in_one_run(),
     versus(
-        "RF 3, TLS, keys, lz4, groups, 1,000 partitions: CPU",
+        "RF 3, TLS, keys, lz4, groups, 1,000 partitions, 500 records/s: CPU",
         NORMAL,
         CORELANE_TLS_3,
         KAFKA_TLS_3,
     ),
     versus(
-        "RF 3, TLS, keys, lz4, groups, 1,000 partitions: end-to-end p99",
+        "RF 3, TLS, keys, lz4, groups, 1,000 partitions, 500 records/s: end-to-end p99",
         NORMAL.column(fleet::P99, "ms"),
         CORELANE_TLS_3,
         KAFKA_TLS_3,
     )
     .named("normal-p99"),
+    versus(
+        "RF 3, TLS, keys, lz4, groups, 1,000 partitions: capacity of one core",
+        CAPACITY,
+        CORELANE_TLS_PINNED,
+        KAFKA_TLS_3,
+    ),
     versus("RF 3, short rounds: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
     versus(
         "RF 3, short rounds at half of Kafka's peak: end-to-end p99",
@@ -325,7 +331,8 @@ const PACED_ROW: Row = replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", R
 const LZ4_ROW: Row = replicated("RF 3, JSON with lz4: CPU", RF3_LZ4);
 const ZSTD_ROW: Row = replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD);
 const SMALL_ROW: Row = replicated("RF 3, unbatched 100 B records: CPU", RF3_SMALL);
-const FLEET_ROW: Row = replicated("RF 3, 100 producers on 1,000 partitions: CPU", FLEET);
+/// Kafka does not sustain this load on two cores, so its CPU time would say little.
+const FLEET_ROW: Row = alone("RF 3, 100 producers on 1,000 partitions: CPU", FLEET, CORELANE_3);
 
 /// The table of `docs/benchmarks.md`: a user's question, and the name of the row that answers it.
 pub(super) const QUESTIONS: &[(&str, &str)] = &[
@@ -335,10 +342,10 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("Does rebuilding a replica slow producers?", CATCH_UP.name),
     ("What if many segments roll at once?", "wide-p99"),
     ("What does syncing every record cost?", VOLUME_SYNCED.name),
+    ("How much typical traffic can a core serve?", CAPACITY.name),
     ("What does typical traffic cost?", NORMAL.name),
     ("What is the latency between zones?", ZONES.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
-    ("How much CPU do many partitions need?", FLEET.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
     ("How much CPU does encrypted traffic need?", TLS_PRODUCE.name),
     ("How efficient are consumer groups?", COMMITS.name),
@@ -443,6 +450,8 @@ const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..COR
 const CORELANE_TLS_3: Setup =
     Setup { name: "corelane-tls-3", secure: Some(security::tls), ..CORELANE_3 };
 const KAFKA_TLS_3: Setup = Setup { name: "kafka-tls-3", target: Target::Kafka, ..CORELANE_TLS_3 };
+const CORELANE_TLS_PINNED: Setup =
+    Setup { name: "corelane-tls-3-pinned", pinned: true, ..CORELANE_TLS_3 };
 const CORELANE_GROUPS: Setup = Setup { name: "corelane-groups", ..CORELANE_3 };
 const KAFKA_GROUPS: Setup = Setup { name: "kafka-groups", ..KAFKA_3 };
 const CORELANE_LARGE: Setup =
@@ -542,7 +551,8 @@ const RF3_WIDE: Load = last("rf3-wide", "µs/record", |it| {
 });
 const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
 const FLEET: Load = last("fleet", "µs/record", fleet::cpu);
-const NORMAL: Load = last("normal", "µs/record", fleet::normal_case);
+const NORMAL: Load = load("normal", "µs/record", fleet::normal_case);
+const CAPACITY: Load = last("capacity", "records/s", capacity::run);
 const SCALING: Load =
     last("scaling", "records/s", |it| scaling::run(it, it.store.get("scaling", KAFKA_1.name)));
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
@@ -631,6 +641,8 @@ pub(super) const COUNTS: [(Request, Job); 4] = [
 
 /// The curves of the plot.
 pub(super) const SCALING_JOBS: [Job; 2] = [(SCALING, CORELANE_1), (SCALING, KAFKA_1)];
+pub(super) const CAPACITY_JOBS: [Job; 2] =
+    [(CAPACITY, CORELANE_TLS_PINNED), (CAPACITY, KAFKA_TLS_3)];
 
 pub(super) const SOAK: Job =
     (last("soak", "MB", soak::run), Setup { name: "corelane-soak", ..CORELANE_RETENTION });

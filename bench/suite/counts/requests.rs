@@ -1,24 +1,23 @@
 //! The counted requests. Each goes to node 1, in the version that Kafka's Java client sends.
 
 use std::fmt;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use base::{Offset, ProducerEpoch, ProducerId};
+use base::Random;
 use clap::ValueEnum;
 use client::requests::{self, assigned_topic};
 use client::{Client, Fetched, Topic, succeeded};
-use protocol::InitProducerIdRequest;
-use protocol::produce_request::PartitionProduceData;
-use records::{BatchBuilder, Compression, NewRecord};
 
+use super::producer::Producer;
 use super::{ROLES, wide};
 use crate::cluster::retry;
 use crate::load::RequestSource;
 use crate::suite::members::{Activity, Members};
 use crate::suite::testbed::Testbed;
 
-const PRODUCE_VERSION: i16 = 13;
 const RECORD_BYTES: usize = 100;
+const SMALL_BATCH_RECORD_BYTES: usize = 500;
+const SMALL_BATCHES_PER_REQUEST: usize = 25;
 /// The length of the fetched log: about half of an index interval.
 const FETCHED_LOG_RECORDS: i64 = 12;
 /// After this much traffic, the followers' connections have moved to their partitions' shards.
@@ -48,6 +47,8 @@ pub(crate) enum Request {
     ShardedProduce,
     /// As `produce`, with one partition on each of the brokers' eight shards.
     SpreadProduce,
+    /// One record for each partition, in requests for 25. A consumer reads them in a session.
+    SmallBatches,
 }
 
 /// Sends one request and checks its response.
@@ -57,7 +58,7 @@ impl Request {
     /// The nodes that take part in it.
     pub(super) fn roles(self) -> &'static [&'static str] {
         match self {
-            Self::Produce | Self::Commit | Self::WideProduce => &ROLES,
+            Self::Produce | Self::Commit | Self::WideProduce | Self::SmallBatches => &ROLES,
             _ => &ROLES[..1],
         }
     }
@@ -65,6 +66,11 @@ impl Request {
     /// Whether it lists many partitions, and is counted per partition.
     pub(super) fn is_wide(self) -> bool {
         !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
+    }
+
+    /// Whether it appends to so many logs that a pause between two requests raises its cost.
+    pub(super) fn must_not_pause(self) -> bool {
+        matches!(self, Self::WideProduce | Self::SmallBatches)
     }
 
     /// How many partitions it lists.
@@ -80,6 +86,7 @@ impl Request {
     pub(super) fn weight(self) -> u64 {
         match self {
             Self::WideProduce | Self::ShardedProduce => 15,
+            Self::SmallBatches => 40,
             Self::SpreadProduce => 5,
             _ if self.is_wide() => 2,
             _ => 1,
@@ -103,6 +110,7 @@ impl Request {
                 }
                 Ok(produce)
             }
+            Self::SmallBatches => small_batches(testbed, topic),
             Self::Fetch => consumer(testbed, &topic),
             Self::Commit => member(testbed, topic, Activity::Commit),
             Self::Heartbeat => member(testbed, topic, Activity::Heartbeat),
@@ -125,36 +133,22 @@ impl fmt::Display for Request {
 
 /// Each request has a record for every partition.
 fn producer(testbed: &mut Testbed, topic: Topic) -> Result<Sender, String> {
-    let mut client = Client::connect(testbed.nodes[0].address)?;
-    let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let (id, epoch) = retry(|| {
-        let response = client.call(&init)?;
-        succeeded("InitProducerId", response.error_code)?;
-        Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
-    })?;
-    let (mut sequence, first_offsets) = (0, testbed.cluster.await_leaders(&topic.name)?.1);
+    let partitions = Vec::from_iter(0..topic.partitions);
+    let mut producer = Producer::new(testbed, topic, RECORD_BYTES)?;
+    Ok(Box::new(move || producer.send(&partitions)))
+}
+
+/// Keyed records reach the partitions in no particular order.
+fn small_batches(testbed: &mut Testbed, topic: Topic) -> Result<Sender, String> {
+    let (mut partitions, mut random) = (Vec::from_iter(0..topic.partitions), Random::new(1));
+    let mut consumer = wide::TailingConsumer::new(testbed, &topic)?;
+    let mut producer = Producer::new(testbed, topic, SMALL_BATCH_RECORD_BYTES)?;
     Ok(Box::new(move || {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
-        let (timestamp, value) = (now.as_millis() as i64, Some(&[0; RECORD_BYTES][..]));
-        let mut batch =
-            BatchBuilder::new(Offset(0), Compression::None).producer(id, epoch, sequence);
-        batch.append(&NewRecord { timestamp, value, ..Default::default() });
-        let mut request = requests::produce("", 0, -1, batch.build().bytes().clone());
-        let data = &mut request.topic_data[0];
-        let copy = |index| PartitionProduceData { index, ..data.partition_data[0].clone() };
-        (data.topic_id, data.partition_data) =
-            (topic.id, (0..topic.partitions).map(copy).collect());
-        let response = client.call_at(PRODUCE_VERSION, &request)?;
-        let mut results = response.responses.iter().flat_map(|it| &it.partition_responses);
-        for first_offset in &first_offsets {
-            let result = results.next().ok_or("a Produce response omits a partition")?;
-            succeeded("Produce", result.error_code)?;
-            if result.base_offset != first_offset + i64::from(sequence) {
-                return Err(format!("record {sequence} got the offset {}", result.base_offset));
-            }
-        }
-        sequence += 1;
-        Ok(())
+        partitions.sort_by_cached_key(|_| random.next_u64());
+        partitions.chunks(SMALL_BATCHES_PER_REQUEST).try_for_each(|written| {
+            producer.send(written)?;
+            consumer.read(written)
+        })
     }))
 }
 

@@ -1,7 +1,8 @@
-//! A consumer that lists many partitions in every Fetch.
+//! Consumers of many partitions.
 
 use base::Random;
 use client::{Client, Fetched, Topic, requests, succeeded};
+use protocol::FetchRequest;
 use protocol::fetch_request::FetchPartition;
 
 use crate::suite::testbed::Testbed;
@@ -53,4 +54,52 @@ pub(super) fn consumer(
             Ok(())
         })
     })
+}
+
+/// Reads every partition at its log end. Its requests list only the positions that have changed.
+pub(super) struct TailingConsumer {
+    client: Client,
+    request: FetchRequest,
+    positions: Vec<FetchPartition>,
+}
+
+impl TailingConsumer {
+    pub(super) fn new(testbed: &mut Testbed, topic: &Topic) -> Result<Self, String> {
+        let (_, ends) = testbed.cluster.await_leaders(&topic.name)?;
+        let mut request = requests::fetch("", 0, 0, 1 << 20);
+        let listed = &mut request.topics[0];
+        let at_end = |(partition, fetch_offset)| FetchPartition {
+            partition,
+            fetch_offset,
+            ..listed.partitions[0].clone()
+        };
+        let positions = Vec::from_iter((0..).zip(ends).map(at_end));
+        (listed.topic_id, listed.partitions) = (topic.id, positions.clone());
+        (request.session_epoch, request.min_bytes, request.max_wait_ms) = (0, 1, 500);
+        Ok(Self { client: Client::connect(testbed.nodes[0].address)?, request, positions })
+    }
+
+    /// Sends one request, which must return one record from each of the `written` partitions.
+    pub(super) fn read(&mut self, written: &[i32]) -> Result<(), String> {
+        let response = self.client.call_at(FETCH_VERSION, &self.request)?;
+        succeeded("Fetch", response.error_code)?;
+        self.request.session_id = response.session_id;
+        self.request.session_epoch += 1;
+        let changed = &mut self.request.topics[0].partitions;
+        changed.clear();
+        for result in response.responses.iter().flat_map(|it| &it.partitions) {
+            succeeded("Fetch", result.error_code)?;
+            let position = self.positions.get_mut(result.partition_index as usize);
+            let position = position.ok_or("a Fetch response has another partition")?;
+            let records = Fetched::decode(result.records.as_ref(), position.fetch_offset)?.records;
+            if records.len() == 1 && written.contains(&position.partition) {
+                position.fetch_offset += 1;
+                changed.push(position.clone());
+            }
+        }
+        match changed.len() == written.len() {
+            true => Ok(()),
+            false => Err(format!("fetched {} of {} records", changed.len(), written.len())),
+        }
+    }
 }
