@@ -10,7 +10,8 @@ use crate::process::succeed;
 /// Arguments of the benchmark suite. The first run makes the request paths hot. The second visits
 /// further features, whose branches in those paths would otherwise count as never taken.
 const TRAINING: [&str; 2] = [
-    "--memory 2000 --warmup-max 0 --only sustained-peak,epoll,rf3-paced,heartbeats,commits",
+    "--memory 2000 --warmup-max 0 --only sustained-peak,capacity,epoll,\
+     rf3-paced,heartbeats,commits",
     "--smoke --only rf3-bulk,rf3-lz4,rf3-zstd,rf3-wide,rf3-peak,synced,acls,metrics,\
      tls-produce,tls-fetch,share,restart,converge,txn-rf3-100,shards",
 ];
