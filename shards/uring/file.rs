@@ -492,10 +492,8 @@ impl OpenFile {
             return Residency::Cold;
         }
         // `cachestat` also counts pages whose read is in flight, so probe with `RWF_NOWAIT`.
-        let mut byte = BytesMut::with_capacity(1);
         let probe = |at| {
-            byte.clear();
-            match self.try_read(&mut byte, at, 1) {
+            match self.try_read_byte(at) {
                 // Without `RWF_NOWAIT`, rely on `cachestat` alone.
                 Err(error) if error.kind() == Unsupported => {
                     cached.is_none().then_some(Residency::Unknown)

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use base::Token;
+
 /// Belongs to the files of one log, and follows them from shard to shard. Clones share it.
 ///
 /// The reports of two shards can overtake each other, so neither their order nor the absence of a
@@ -11,11 +13,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 #[derive(Clone, Debug, Default)]
 pub struct Registration(Arc<State>);
 
-/// Only the owner of the log writes. The messages that follow a change publish it.
 #[derive(Debug, Default)]
 struct State {
+    /// Only the owner of the log writes these two. The messages that follow a change publish it.
     reports: AtomicU64,
     is_withdrawn: AtomicBool,
+    /// Only the primary shard uses this.
+    entry: AtomicU64,
 }
 
 impl Registration {
@@ -33,6 +37,16 @@ impl Registration {
     /// Whether [`Self::withdraw`] has followed the last report.
     pub fn is_withdrawn(&self) -> bool {
         self.0.is_withdrawn.load(Relaxed)
+    }
+
+    /// Where the primary shard last recorded the log. The entry may now be that of another log.
+    pub fn likely_entry(&self) -> Token {
+        Token::from_bits(self.0.entry.load(Relaxed))
+    }
+
+    /// Sets [`Self::likely_entry`].
+    pub fn set_entry(&self, entry: Token) {
+        self.0.entry.store(entry.to_bits(), Relaxed);
     }
 }
 

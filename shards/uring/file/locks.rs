@@ -12,15 +12,16 @@
 //! This state only chooses the thread for a call, so a race costs time and nothing else.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::{Bytes, BytesMut};
-use rustix::io::{ReadWriteFlags, pwritev2};
+use rustix::io::{ReadWriteFlags, preadv2, pwritev2};
 
 use super::{IOV_MAX, OpenFile, file_offset, file_system};
+use crate::error::retry;
 use crate::time::monotonic_nanos;
 
 /// The `statfs` type of XFS.
@@ -162,6 +163,16 @@ impl OpenFile {
         length: usize,
     ) -> io::Result<usize> {
         self.locks.between_changes(|| self.read_with(libc::RWF_NOWAIT, buffer, position, length))
+    }
+
+    /// [`Self::try_read`] for one byte, which it discards.
+    #[inline]
+    pub(super) fn try_read_byte(&self, position: u64) -> io::Result<usize> {
+        file_offset(position)?;
+        self.locks.between_changes(|| {
+            let (mut byte, flags) = ([0], ReadWriteFlags::NOWAIT);
+            retry(|| preadv2(&*self.file, &mut [IoSliceMut::new(&mut byte)], position, flags))
+        })
     }
 }
 

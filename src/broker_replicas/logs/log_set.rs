@@ -173,10 +173,17 @@ impl LogSet {
             StoredLog::Offline => {}
         }
         self.start_opening(cx);
-        self.current.insert(key, token);
+        self.make_current(token);
         self.awaited.push_back((token, cx.now.mono));
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
+    }
+
+    /// Returns whether its partition had no current log.
+    fn make_current(&mut self, token: Token) -> bool {
+        self[token].is_current = true;
+        let previous = self.current.insert(self[token].key(), token);
+        previous.inspect(|previous| self[*previous].is_current = false).is_none()
     }
 
     pub(super) fn log_config(&self, config: &PartitionConfig, name: &TopicPartition) -> LogConfig {
@@ -208,21 +215,22 @@ impl LogSet {
         self.current.get(&key).copied()
     }
 
-    /// [`Self::find`] for a caller that has found the partition's log before, as `last`. A steady
-    /// log has not been deleted since, so it needs no lookup.
+    /// [`Self::find`] for a caller that has found the partition's log before, as `last`.
     #[inline(always)]
     pub(crate) fn find_again(&self, key: PartitionKey, last: Token) -> Option<Token> {
-        let is_steady = self.get(last).is_some_and(|log| log.steady_epoch().is_some());
-        debug_assert!(!is_steady || self.find(key) == Some(last), "a steady log is current");
-        if is_steady { Some(last) } else { self.find(key) }
+        debug_assert!(self.get(last).is_none_or(|log| log.key() == key), "it is another log");
+        if self.is_current(last) { Some(last) } else { self.find(key) }
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
         self.logs.get(token).map(Box::as_ref)
     }
 
+    #[inline(always)]
     pub(crate) fn is_current(&self, token: Token) -> bool {
-        self.get(token).is_some_and(|log| self.find(log.key()) == Some(token))
+        let Some(log) = self.get(token) else { return false };
+        debug_assert_eq!(log.is_current, self.find(log.key()) == Some(token));
+        log.is_current
     }
 
     pub fn is_any_loading(&self) -> bool {
@@ -320,7 +328,9 @@ impl LogSet {
 
     /// The log is no longer the current one of its partition.
     pub(super) fn retire(&mut self, token: Token) {
-        self.current.remove(&self[token].key());
+        if std::mem::take(&mut self[token].is_current) {
+            self.current.remove(&self[token].key());
+        }
         self.set_loading(token, false);
     }
 
@@ -346,10 +356,10 @@ impl LogSet {
 
     /// Makes a released log current. Its timers were left on the other shard.
     pub(super) fn adopt(&mut self, mut log: Box<ManagedLog>) -> Token {
-        let (key, directory, sync_at) = (log.key(), log.directory(), log.sync_at());
+        let (directory, sync_at) = (log.directory(), log.sync_at());
         log.set_space(self.space(directory));
         let token = self.logs.must_insert(log, "logs are bounded");
-        assert!(self.current.insert(key, token).is_none(), "a partition has one owner");
+        assert!(self.make_current(token), "a partition has one owner");
         if let Some(at) = sync_at {
             self.timers.set(at, Timer::Flush(token));
         }

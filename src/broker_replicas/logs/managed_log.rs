@@ -60,6 +60,8 @@ pub(super) struct AckLimit {
 pub struct ManagedLog {
     key: PartitionKey,
     directory: u16,
+    /// Whether its [`super::LogSet`] finds it by its key.
+    pub(super) is_current: bool,
     is_paused: bool,
     config: Arc<PartitionConfig>,
     high_watermark: Offset,
@@ -151,6 +153,7 @@ impl ManagedLog {
             flush: FlushState::default(),
             avoids_journal_until: Instant::ZERO,
             ack_limit: None,
+            is_current: false,
             is_paused: false,
             is_overdue: false,
             truncation: None,

@@ -428,20 +428,22 @@ impl LogManager {
 
     /// The offsets to checkpoint. The shard's other logs are withdrawn from the checkpoints.
     pub fn positions(&self) -> Vec<LogPosition> {
-        self.positions_in(0..self.logs.slot_count())
+        let mut positions = Vec::new();
+        self.add_positions(0..self.logs.slot_count(), &mut positions);
+        positions
     }
 
     /// [`Self::positions`] for the logs in a range of [slots](LogSet::slot_count).
-    pub(super) fn positions_in(&self, slots: Range<usize>) -> Vec<LogPosition> {
+    pub(super) fn add_positions(&self, slots: Range<usize>, positions: &mut Vec<LogPosition>) {
         let futures: SortedSet<Token> = self.futures.pairs().map(|(_, future)| future).collect();
-        let position = |(token, log): (Token, &ManagedLog)| {
+        positions.reserve(self.logs.slot_count().saturating_sub(positions.len()));
+        for (token, log) in slots.filter_map(|slot| self.logs.at(slot)) {
             if self.logs.is_current(token) || futures.contains(&token) {
-                return log.position();
+                positions.extend(log.position());
+            } else {
+                log.withdraw();
             }
-            log.withdraw();
-            None
-        };
-        slots.filter_map(|slot| position(self.logs.at(slot)?)).collect()
+        }
     }
 
     /// The old and the new owner can both list a log that moves between shards.

@@ -57,7 +57,7 @@ impl PositionScan {
         let finished = self.running.take_if(|scan| {
             let slots = scan.next_slot..scan.next_slot + POSITIONS_PER_TURN.count(tuning);
             scan.next_slot = slots.end;
-            scan.positions.append(&mut logs.positions_in(slots));
+            logs.add_positions(slots, &mut scan.positions);
             scan.next_slot >= logs.logs().slot_count()
         });
         finished.map(|scan| (scan.settled, scan.positions))

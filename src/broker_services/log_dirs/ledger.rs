@@ -5,9 +5,12 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 
-use base::{Offset, SortedMap, TopicPartition};
+use base::{Offset, Slab, SortedMap, Token, TopicPartition};
 use commitlog::{CheckpointKind, OffsetsWriter};
 use shard_messages::LogPosition;
+
+/// The logs of one log directory. It is more than all shards together can have.
+const LOGS_MAX: usize = 1 << 30;
 
 /// A checkpoint file: the index of its log directory, its kind and its content.
 pub(super) type File = (u16, CheckpointKind, String);
@@ -30,11 +33,18 @@ struct Draft {
     last: Option<TopicPartition>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Entries {
-    positions: SortedMap<TopicPartition, LogPosition>,
+    positions: Slab<LogPosition>,
+    by_name: SortedMap<TopicPartition, Token>,
     /// The files that match `positions`, or are being written to.
     written: Vec<CheckpointKind>,
+}
+
+impl Default for Entries {
+    fn default() -> Self {
+        Self { positions: Slab::new(LOGS_MAX), by_name: SortedMap::new(), written: Vec::new() }
+    }
 }
 
 impl Ledger {
@@ -42,17 +52,20 @@ impl Ledger {
         if new.registration.is_withdrawn() {
             return;
         }
-        let Entries { positions, written } = self.by_directory.entry(new.directory).or_default();
-        match positions.get_mut(&new.partition) {
-            Some(old) if old.registration == new.registration && old.report > new.report => {}
-            Some(old) => {
-                written.retain(|kind| offset(*kind, old) == offset(*kind, &new));
-                *old = new;
-            }
-            None => {
+        let Entries { positions, by_name, written } =
+            self.by_directory.entry(new.directory).or_default();
+        let mut entry = new.registration.likely_entry();
+        if positions.get(entry).is_none_or(|old| old.registration != new.registration) {
+            entry = *by_name.entry(new.partition.clone()).or_insert_with(|| {
                 written.retain(|kind| offset(*kind, &new).is_none());
-                positions.insert(new.partition.clone(), new);
-            }
+                positions.must_insert(new.clone(), "logs are bounded")
+            });
+            new.registration.set_entry(entry);
+        }
+        let old = positions.get_mut(entry).expect("each name has a position");
+        if old.registration != new.registration || old.report <= new.report {
+            written.retain(|kind| offset(*kind, old) == offset(*kind, &new));
+            *old = new;
         }
     }
 
@@ -66,10 +79,10 @@ impl Ledger {
         let draft = |directory| {
             let written = &mut self.by_directory.entry(directory).or_default().written;
             written.retain(|kind| !abandoned.contains(&(directory, *kind)));
-            let is_due = |it: &_| *it == CheckpointKind::Replication || !written.contains(it);
-            let due = CheckpointKind::ALL.into_iter().filter(is_due);
+            let due = CheckpointKind::ALL.into_iter().filter(|kind| !written.contains(kind));
             let files = due.map(|kind| (kind, OffsetsWriter::default())).collect();
             *written = CheckpointKind::ALL.to_vec();
+            written.retain(|kind| *kind != CheckpointKind::Replication);
             Draft { directory, files, last: None }
         };
         self.drafts = (0..directories).rev().map(draft).collect();
@@ -87,10 +100,11 @@ impl Ledger {
 
     fn format_slice(&mut self, mut count: usize, finds_withdrawn: bool) -> Option<Vec<File>> {
         while let Some(Draft { directory, files, last }) = self.drafts.last_mut() {
-            let positions = &self.by_directory[directory].positions;
-            let rest = positions.range((last.as_ref().map_or(Unbounded, Excluded), Unbounded));
+            let Entries { positions, by_name, .. } = &self.by_directory[directory];
+            let rest = by_name.range((last.as_ref().map_or(Unbounded, Excluded), Unbounded));
             let mut listed: Option<&TopicPartition> = None;
-            for (partition, log) in rest {
+            for (partition, entry) in rest {
+                let log = positions.get(*entry).expect("each name has a position");
                 if finds_withdrawn && log.registration.is_withdrawn() {
                     return self.format_without_withdrawn();
                 }
@@ -114,11 +128,13 @@ impl Ledger {
     /// other shards withdraw meanwhile, or a long series of deletions could postpone them.
     #[cold]
     fn format_without_withdrawn(&mut self) -> Option<Vec<File>> {
-        for Entries { positions, written } in self.by_directory.values_mut() {
-            positions.retain(|_, log| {
+        for Entries { positions, by_name, written } in self.by_directory.values_mut() {
+            by_name.retain(|_, entry| {
+                let log = positions.get(*entry).expect("each name has a position");
                 let is_withdrawn = log.registration.is_withdrawn();
                 if is_withdrawn {
                     written.retain(|kind| offset(*kind, log).is_none());
+                    positions.discard(*entry);
                 }
                 !is_withdrawn
             });
@@ -245,6 +261,16 @@ mod tests {
         ledger.update(position(&Registration::default(), 1));
         ledger.update(late);
         assert_eq!(recovery_points(&mut ledger), Some(vec![1]), "a new log has its name");
+    }
+
+    #[test]
+    fn a_log_that_returns_does_not_take_the_entry_of_another() {
+        let (mut ledger, at) = five_logs();
+        at(0, 0).registration.withdraw();
+        files(&mut ledger);
+        ledger.update(LogPosition { partition: name(7), ..position(&Registration::default(), 7) });
+        ledger.update(at(0, 9));
+        assert_eq!(recovery_points(&mut ledger), Some(vec![9, 1, 2, 3, 4, 7]));
     }
 
     #[test]
