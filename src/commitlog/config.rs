@@ -15,6 +15,8 @@ pub struct LogConfig {
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: the log bytes between two index entries.
     pub index_interval_bytes: u32,
+    /// Each segment rolls at a size that is lower by a part of this percentage.
+    pub size_jitter_percent: u8,
     /// `segment.ms`: the largest timestamp span of a segment.
     pub segment_ms: i64,
     /// `segment.jitter.ms`. Each segment rolls earlier by a random part of it.
@@ -84,6 +86,7 @@ impl Default for LogConfig {
         Self {
             segment_bytes: 1 << 30,
             segment_ms: 7 * 24 * 3600 * 1000,
+            size_jitter_percent: 0,
             segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,

@@ -202,9 +202,18 @@ impl Segments {
             Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
             _ => now.wall_ms.saturating_sub(self.created_ms),
         };
-        u64::from(segment.bytes) + u64::from(bytes) > u64::from(config.segment_bytes)
+        let (size, limit) = (u64::from(segment.bytes) + u64::from(bytes), config.segment_bytes);
+        let jitter_max = u64::from(limit / 100) * u64::from(config.size_jitter_percent);
+        (size + jitter_max > limit.into() && size + self.jitter_bytes(jitter_max) > limit.into())
             || age_ms > config.segment_ms.saturating_sub(self.jitter_ms(config))
             || self.active_index.is_full(config.segment_index_bytes)
+    }
+
+    /// How much smaller the active segment stays, so that logs with equal traffic do not roll
+    /// together. It depends only on the segment's name, so replicas roll at the same offsets.
+    #[inline(never)]
+    fn jitter_bytes(&self, jitter_max: u64) -> u64 {
+        self.random_of_active(0).below(jitter_max + 1)
     }
 
     /// How much earlier the active segment rolls: a random part of the jitter, which is at most the
@@ -213,14 +222,16 @@ impl Segments {
     fn jitter_ms(&self, config: &LogConfig) -> i64 {
         match config.segment_jitter_ms.min(config.segment_ms) {
             ..=0 => 0,
-            limit => self.random_of_active().below(limit.unsigned_abs()).cast_signed(),
+            limit => {
+                self.random_of_active(self.created_ms).below(limit.unsigned_abs()).cast_signed()
+            }
         }
     }
 
     #[inline(never)]
-    fn random_of_active(&self) -> Random {
+    fn random_of_active(&self, seed: i64) -> Random {
         let TopicPartition { topic, partition } = &self.partition;
-        let mut random = Random::new(self.created_ms.cast_unsigned()).fork(topic);
+        let mut random = Random::new(seed.cast_unsigned()).fork(topic);
         for number in [i64::from(partition.0), self.active().base.0] {
             random = Random::new(random.next_u64() ^ number.cast_unsigned());
         }

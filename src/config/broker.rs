@@ -146,6 +146,7 @@ simple_settings! {
     corelane_remote_fetch_cache_bytes: i64 = "corelane.remote.fetch.cache.bytes",
     corelane_replica_streaming_enable: bool = "corelane.replica.streaming.enable",
     corelane_segment_checkpoint_interval_ms: i32 = "corelane.segment.checkpoint.interval.ms",
+    corelane_segment_size_jitter_percent: i32 = "corelane.segment.size.jitter.percent",
     corelane_set_aside_bytes: i64 = "corelane.set.aside.bytes",
     corelane_set_aside_retention_ms: i64 = "corelane.set.aside.retention.ms",
     corelane_shard_balancing_enable: bool = "corelane.shard.balancing.enable",

@@ -52,6 +52,7 @@ impl PartitionConfig {
         let has_remote_storage = broker.simple.remote_log_storage_system_enable;
         let log = LogConfig {
             segment_bytes: unsigned(config.segment_bytes),
+            size_jitter_percent: broker.simple.corelane_segment_size_jitter_percent as u8,
             // The active segment is never compacted (`LogConfig.maxSegmentMs`).
             segment_ms: match config.compact {
                 true => config.segment_ms.min(config.max_compaction_lag_ms),

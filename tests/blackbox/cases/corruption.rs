@@ -61,7 +61,7 @@ fn corrupt_files_are_handled_after_a_kill() {
 }
 
 fn check_recovery(is_killed: bool) {
-    let mut broker = Broker::start(&[]);
+    let mut broker = Broker::start(&[("corelane.segment.size.jitter.percent", "0")]);
     let client = broker.client();
     let others = [BAD_INDEXES[0], BAD_INDEXES[1], GAP, WRONG_TOPIC_ID, LEGACY, LEGACY_TAIL];
     for topic in LOSSLESS.iter().map(|(topic, _)| *topic).chain(others) {

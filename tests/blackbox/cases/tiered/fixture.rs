@@ -24,8 +24,9 @@ pub(super) const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("local.retention.bytes", "1"),
 ];
 
-/// Short intervals, and several chunks in each segment.
+/// Short intervals, segments of one size, and several chunks in each.
 pub(super) const PROMPT: &[(&str, &str)] = &[
+    ("corelane.segment.size.jitter.percent", "0"),
     ("remote.log.manager.task.interval.ms", "200"),
     ("log.retention.check.interval.ms", "200"),
     ("log.initial.task.delay.ms", "0"),

@@ -40,7 +40,8 @@ fn the_topics_roll_at_the_configured_segment_size() {
         (OFFSETS_TOPIC, "offsets.topic.segment.bytes"),
         (STATE_TOPIC, "share.coordinator.state.topic.segment.bytes"),
     ] {
-        let cluster = &mut start(1, &[(name, &segment_bytes.to_string())]);
+        let exact = ("corelane.segment.size.jitter.percent", "0");
+        let cluster = &mut start(1, &[(name, &segment_bytes.to_string()), exact]);
         (0..40).for_each(|_| write(cluster, topic));
         let segments = cluster.files(0, &format!("{topic}-0"), ".log");
         assert_eq!(segments.len(), 2, "{name}");

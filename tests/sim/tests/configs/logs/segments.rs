@@ -18,6 +18,27 @@ fn a_segment_rolls_before_it_exceeds_its_size() {
     });
 }
 
+// Tests configs (broker): corelane.segment.size.jitter.percent
+#[test]
+fn segments_roll_at_different_sizes_below_their_limit() {
+    // A segment has room for 104 of these batches.
+    let lengths = |percent: Option<&str>| {
+        let jitter = percent.map(|it| ("corelane.segment.size.jitter.percent", it));
+        let mut cluster = Cluster::single(jitter.as_slice());
+        cluster.create_topic(TOPIC, &[0], &[("internal.segment.bytes", "1048576")]);
+        write_series(&mut cluster, 1_000, 0, 10_000);
+        let lengths =
+            Vec::from_iter(segment_bases(&mut cluster).windows(2).map(|it| it[1] - it[0]));
+        [lengths.iter().min(), lengths.iter().max()].map(|it| *it.unwrap())
+    };
+    assert_eq!(lengths(Some("0")), [104, 104]);
+    for (percent, least) in [(None, 98), (Some("50"), 52)] {
+        let [shortest, longest] = lengths(percent);
+        assert!((least..least.midpoint(104)).contains(&shortest), "{percent:?}: {shortest}");
+        assert!((shortest + 1..=104).contains(&longest), "{percent:?}: {longest}");
+    }
+}
+
 // Tests configs (topic): internal.segment.bytes
 #[test]
 fn the_internal_segment_size_may_be_below_the_usual_minimum() {
