@@ -119,6 +119,14 @@ impl Frames {
         self.rest.reserve((LENGTH_BYTES + length).saturating_sub(self.rest.len()));
     }
 
+    /// [`Frames::reserve`] for the unfinished frame, unless it is longer than `limit`.
+    #[inline]
+    pub(crate) fn reserve_unfinished(&mut self, limit: i32) {
+        if let Ok(Some(length)) = claimed_length(&self.rest, limit) {
+            self.reserve(length);
+        }
+    }
+
     /// Undoes [`Frames::reserve`].
     pub(crate) fn shrink(&mut self) {
         self.rest = BytesMut::from(&self.rest[..]);
@@ -207,6 +215,17 @@ mod tests {
             }
             assert_eq!(got, payloads, "seed {seed}");
             assert_eq!(frames.held_bytes(), 0, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn an_unfinished_frame_within_the_limit_gets_its_buffer_at_once() {
+        for (limit, is_reserved) in [(9_999, false), (10_000, true)] {
+            let mut frames = Frames::default();
+            frames.push(Bytes::from(framed(&[vec![1; 10_000]])).slice(..100));
+            assert_eq!(frames.next(i32::MAX), Ok(None));
+            frames.reserve_unfinished(limit);
+            assert_eq!(frames.pinned_bytes() > 10_000, is_reserved);
         }
     }
 

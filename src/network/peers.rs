@@ -34,6 +34,8 @@ const PEERS_MAX: usize = 1 << 16;
 /// The largest accepted response, in bytes: somewhat above a broker's largest request. A Fetch is
 /// exempt, because the fetch settings and the size of a batch already limit its response.
 pub const RESPONSE_BYTES_MAX: i32 = 128 << 20;
+/// Up to this size, a response gets its whole buffer at once. Growing it would copy megabytes.
+const RESERVED_BYTES_MAX: i32 = 12 << 20;
 /// The ApiVersions version of the handshake: the first one that names the software. Every release
 /// of Kafka with KRaft supports it.
 const HANDSHAKE_VERSION: i16 = 3;
@@ -568,6 +570,7 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
             let taken = match known.frames.next(limit) {
                 Ok(None) => {
                     known.frames.settle();
+                    known.frames.reserve_unfinished(RESERVED_BYTES_MAX);
                     if !known.unsent.is_empty() || known.misdirection.is_detected() {
                         self.flush(now, peer, effects);
                     }

@@ -3,9 +3,7 @@
 //! A fetch offset acknowledges everything below it, so a partition is fetched again only when its
 //! records are as durable as its topic requires. The others wait for it briefly (decision 0047).
 
-use std::collections::VecDeque;
-
-use base::{Duration, Instant, Loan, NodeId, RecentMap, SortedSet};
+use base::{Duration, Instant, Loan, NodeId, RecentMap, SortedSet, Token};
 use broker_codecs::{
     FollowerPosition, LeaderData, ReplicaFetch, ReplicaPartition, ReplicaResponse,
 };
@@ -14,6 +12,7 @@ use protocol::ErrorCode;
 use shard_messages::PartitionKey;
 
 use super::fetch_session::FetchSession;
+use super::postponed::Postponed;
 use super::stale::StaleKeys;
 use super::stream::{Applied, Stream};
 use super::wire;
@@ -47,8 +46,7 @@ pub(super) struct FetchLane {
     /// The size of the last response, or half of the previous value if that is more.
     recent_bytes: usize,
     session: FetchSession,
-    /// Partitions of the last response that wait for a later turn.
-    unprocessed: VecDeque<ReplicaPartition>,
+    postponed: Postponed,
     /// Partitions whose fetched records are not durable yet.
     flushing: Vec<PartitionKey>,
     /// When the next Fetch is sent without them.
@@ -129,7 +127,15 @@ impl FetchLane {
         match &mut self.stream {
             Some(stream) => stream.apply(cx, logs, key, data),
             None => {
-                Some(logs.on_fetched(cx, key, self.requested_position(key)?, data).map(|()| None))
+                let requested = self.requested_position(key)?;
+                Some(match self.postponed.expected_end(key, requested.offset) {
+                    None => logs.on_fetched(cx, key, requested, data).map(|()| None),
+                    // As in a stream, the earlier parts of the response need not be stored yet.
+                    Some(offset) => {
+                        let expected = FollowerPosition { offset, ..requested };
+                        logs.on_streamed(cx, (key, Token::NONE), expected, data)
+                    }
+                })
             }
         }
     }
@@ -141,26 +147,35 @@ impl FetchLane {
         if let Some(stream) = &mut self.stream {
             return stream.await_storing(key);
         }
-        self.flushing.push(key);
+        if self.flushing.last() != Some(&key) {
+            self.flushing.push(key);
+        }
         self.stale.insert(key);
     }
 
     /// Keeps a partition of a response for a later turn.
     pub(super) fn postpone(&mut self, partition: ReplicaPartition) {
-        self.unprocessed.push_back(partition);
+        self.postponed.push(partition);
     }
 
-    /// Takes up to `count` postponed partitions.
-    pub(super) fn take_postponed(&mut self, count: usize) -> Vec<ReplicaPartition> {
-        let taken = self.unprocessed.drain(..count.min(self.unprocessed.len())).collect();
-        if self.unprocessed.is_empty() {
-            self.unprocessed.shrink_to_fit();
+    /// See [`Postponed::take`].
+    pub(super) fn take_postponed(&mut self, count: usize, bytes: usize) -> Vec<ReplicaPartition> {
+        if !self.has_postponed() {
+            return Vec::new();
         }
+        let taken = self.postponed.take(count, bytes);
+        self.return_memory();
         taken
     }
 
+    /// Ends the loan for a response once none of it is postponed. Its records are then dirty bytes.
+    #[inline]
+    pub(super) fn return_memory(&mut self) {
+        self.loan.take_if(|_| self.postponed.is_empty());
+    }
+
     pub(super) fn has_postponed(&self) -> bool {
-        !self.unprocessed.is_empty()
+        !self.postponed.is_empty()
     }
 
     /// When the next Fetch is due, unless the last one is not finished.
@@ -254,8 +269,7 @@ impl FetchLane {
             (it.body().remaining(), it.sequence, it.peer_versions.offers_streaming)
         });
         self.flush_deadline = now + FLUSH_WAIT_MAX;
-        // The records count as dirty bytes from here on.
-        self.loan = None;
+        let loan = self.loan.take();
         self.recent_bytes = bytes.max(self.recent_bytes / 2);
         match result.map(|it| response.decode(it.body(), it.version).map(|()| response.error)) {
             Ok(Ok(ErrorCode::NONE)) => {
@@ -267,6 +281,8 @@ impl FetchLane {
                     response.partitions.retain(|it| !stream.is_stale(it.key, sequence));
                 } else {
                     self.session.on_response(response.session_id);
+                    self.postponed.on_response();
+                    self.loan = loan;
                     self.is_stream_offered = is_offered && !self.session.is_full();
                 }
                 return true;
@@ -302,7 +318,7 @@ impl FetchLane {
         self.is_stream_offered = false;
         if let Some(stream) = self.stream.take() {
             // Only the stream knew where these continue.
-            self.unprocessed.clear();
+            self.postponed = Postponed::default();
             self.flushing.extend(stream.storing());
         }
     }

@@ -13,6 +13,7 @@ use base::{
 use broker_codecs::{Encoder, FollowerPosition, ReplicaFetch, ReplicaPartition, ReplicaResponse};
 use bytes::Bytes;
 use config::SimpleSettings;
+use io_api::Tunable;
 use protocol::health::{PEER_TIMEOUT, STALL_TIMEOUT};
 use protocol::{ApiKey, ErrorCode};
 use shard_messages::PartitionKey;
@@ -33,6 +34,9 @@ const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
 /// How long a Fetch of lagging partitions waits at the leader. It holds memory that others need,
 /// and a partition that falls behind cannot join it.
 const CATCH_UP_WAIT_MS: i32 = 20;
+/// The bytes of one leader's lagging partitions that a turn appends. The records of in-sync
+/// partitions are not divided, because producers wait for them.
+const CATCH_UP_BYTES_PER_TURN: Tunable = Tunable::new("appended bytes of a catch-up", 1, 512 << 10);
 const LANES: [Channel; 2] = [Channel::Fetcher, Channel::CatchUp];
 
 /// The fetch state of every leader that this shard follows.
@@ -446,11 +450,16 @@ impl ReplicaFetcher {
             return;
         }
         // The responses of a stream are applied in order.
-        let count = if lane.has_postponed() { 0 } else { APPENDS_PER_TURN.count(cx.setup.tuning) };
+        let is_postponed = lane.has_postponed()
+            || (channel == Channel::CatchUp
+                && response.partitions.iter().map(|it| it.data.records.len()).sum::<usize>()
+                    > CATCH_UP_BYTES_PER_TURN.count(cx.setup.tuning));
+        let count = if is_postponed { 0 } else { APPENDS_PER_TURN.count(cx.setup.tuning) };
         if response.partitions.len() > count {
             response.partitions.drain(count..).for_each(|it| lane.postpone(it));
             self.has_unprocessed = true;
         }
+        lane.return_memory();
         self.process_partitions(cx, client, logs, (broker, channel), &mut response.partitions);
         self.spare_partitions.recycle(response.partitions);
     }
@@ -462,11 +471,12 @@ impl ReplicaFetcher {
         client: &mut InterBrokerClient,
         logs: &mut impl StreamedLogs,
     ) {
-        let mut slice = Vec::new();
+        let (mut slice, tuning) = (Vec::new(), cx.setup.tuning);
+        let bytes = [usize::MAX, CATCH_UP_BYTES_PER_TURN.count(tuning)];
         for (&broker, leader) in &mut self.leaders {
-            for channel in LANES {
+            for (channel, bytes) in LANES.into_iter().zip(bytes) {
                 let lane = leader.lane(channel);
-                let postponed = lane.take_postponed(APPENDS_PER_TURN.count(cx.setup.tuning));
+                let postponed = lane.take_postponed(APPENDS_PER_TURN.count(tuning), bytes);
                 slice.extend(postponed.into_iter().map(|it| ((broker, channel), it)));
                 self.has_unprocessed |= lane.has_postponed();
             }

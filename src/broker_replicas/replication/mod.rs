@@ -6,6 +6,7 @@ mod fetch_lane;
 mod fetch_session;
 mod fetcher;
 mod log_starts;
+mod postponed;
 mod resignations;
 mod stale;
 mod stream;

@@ -12,6 +12,7 @@ use super::super::stale::StaleKeys;
 use super::super::stream::Stream;
 use super::*;
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
+use crate::logs::testing::{batch, stamped};
 use crate::replicas::FollowerLogs;
 use crate::replicas::StreamedLog;
 use crate::throttle::Side;
@@ -76,7 +77,7 @@ impl FollowerLogs for Logs {
     }
 }
 
-/// Takes only results without records.
+/// Appends nothing.
 impl StreamedLogs for Logs {
     fn find(&self, _: PartitionKey) -> base::Token {
         base::Token::NONE
@@ -106,6 +107,7 @@ impl StreamedLogs for Logs {
         &LeaderData { high_watermark, log_start, .. }: &LeaderData,
     ) -> Result<Option<Offset>, String> {
         self.streamed = Some(FollowerPosition { high_watermark, log_start, ..expected });
+        self.fetched += 1;
         Ok(Some(expected.offset))
     }
 }
@@ -504,4 +506,27 @@ fn a_stream_acknowledges_a_new_log_start_offset_but_no_high_watermark() {
         assert_eq!(session.last_update().changed.len(), listed, "{offsets:?}");
         stream.next_request(&fixture.setup.shared.replica_fetches);
     }
+}
+
+#[test]
+fn the_large_response_of_a_lagging_partition_is_appended_over_several_turns() {
+    let mut harness = lagging_node(&[]).remove(0);
+    let sent = harness.turn().remove(0);
+    let large = batch(&vec![0; CATCH_UP_BYTES_PER_TURN.default_count()]);
+    let records = [0, 1, 2].map(|offset| stamped(&large, offset, 0)).concat();
+    let records = Some(protocol::Records::Bytes(records.into()));
+    let partitions = vec![PartitionData { records, high_watermark: 9, ..Default::default() }];
+    let topic = FetchableTopicResponse { topic_id: LAGGING, partitions, ..Default::default() };
+    let response = FetchResponse { responses: vec![topic], ..Default::default() };
+    harness.network.respond::<FetchRequest>(&mut harness.fixture, &sent, &response);
+    let turns = [(); 4].map(|()| {
+        let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
+        harness.fetcher.process_responses(cx, client, &mut harness.logs);
+        let memory = &harness.fetcher.memory.catch_up;
+        let is_lent = memory.available() < memory.limit();
+        harness.fetcher.send_fetches(cx, client, &harness.logs);
+        let requests = harness.network.requests(&mut harness.fixture).len();
+        (harness.logs.streamed.map_or(-1, |it| it.offset.0), is_lent, requests)
+    });
+    assert_eq!(turns, [(-1, true, 0), (0, true, 0), (1, true, 0), (2, false, 1)]);
 }
