@@ -1,9 +1,10 @@
 //! Checks the data directories.
 
+use std::fs;
 use std::path::Path;
 
 use config::BrokerConfig;
-use rustix::fs::{Access, access, statfs};
+use rustix::fs::{Access, access, major, minor, stat, statfs};
 
 use super::Report;
 use crate::directories;
@@ -66,5 +67,36 @@ fn file_system(path: &Path, report: &mut Report) {
     let kind = statfs(existing).ok().and_then(|it| u32::try_from(it.f_type).ok());
     if let Some((_, what)) = UNSUITABLE.iter().find(|(magic, _)| Some(*magic) == kind) {
         report.warning(SUBJECT, &format!("{shown} is on {what}"));
+    }
+    let device = stat(existing).map(|it| format!("{}:{}", major(it.st_dev), minor(it.st_dev)));
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    if device.is_ok_and(|it| lacks_lazytime(&mounts, &it)) {
+        let text = format!(
+            "{shown} is on ext4, where appends wait for the file system's journal; mount it with \
+             the option `lazytime` to avoid most of these waits"
+        );
+        report.note(SUBJECT, &text);
+    }
+}
+
+/// Whether the device has ext4 without that option. `mounts` has the format of `mountinfo`.
+fn lacks_lazytime(mounts: &str, device: &str) -> bool {
+    let mount = mounts.lines().find(|line| line.split(' ').nth(2) == Some(device));
+    let file_system = mount.and_then(|line| line.split_once(" - ")?.1.strip_prefix("ext4 "));
+    file_system.is_some_and(|it| !it.split([' ', ',']).any(|option| option == "lazytime"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ext4_needs_lazytime() {
+        let mounts = "\
+            21 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw,discard\n\
+            22 21 8:16 / /a rw,noatime - ext4 /dev/sdb rw,lazytime\n\
+            23 21 8:160 / /b rw,noatime shared:2 master:1 - xfs /dev/sdk rw,inode64\n";
+        let found = ["8:1", "8:16", "8:160", "0:9"].map(|device| lacks_lazytime(mounts, device));
+        assert_eq!(found, [true, false, false, false]);
     }
 }
