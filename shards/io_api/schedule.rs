@@ -83,4 +83,6 @@ pub struct DiskLimits {
     pub read_rate: Option<u64>,
     /// The readahead after one cache miss. The driver rounds it up to whole requests.
     pub readahead_bytes: Option<u64>,
+    /// For how long a thread opens, renames and removes files before it offers its CPU to others.
+    pub metadata_slice: Option<Duration>,
 }

@@ -5,6 +5,7 @@
 //! A core keeps state for a file only while an operation on it is in flight. The rest is in the
 //! file's handle or belongs to the node, so another core may take an idle file over.
 
+mod directory_syncs;
 mod disks;
 mod jobs;
 mod order;
@@ -22,6 +23,7 @@ use bytes::{Bytes, BytesMut};
 use io_api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token};
 use uring::{OpenFile, io_error, is_shortage};
 
+use self::directory_syncs::DirectorySyncs;
 pub(crate) use self::disks::Disks;
 use self::jobs::{Job, JobResult, Open, Opened};
 use self::order::BusyFile;
@@ -98,6 +100,7 @@ pub(crate) struct Files {
     warn_at: Instant,
     clock: Clock,
     counters: Arc<Counters>,
+    directory_syncs: DirectorySyncs,
     workers: Workers,
 }
 
@@ -129,6 +132,7 @@ impl Files {
             warn_at: Instant::ZERO,
             clock: shared.clock(),
             counters: shared.counters(thread),
+            directory_syncs: DirectorySyncs::default(),
             workers: Workers::new(settings, (shared, disks), thread, urgent),
         }
     }
@@ -168,6 +172,10 @@ impl Files {
         effect: FileEffect<Token>,
         ctx: &mut Context<'_, M>,
     ) {
+        if let FileEffect::SyncDirectory { token, directory } = effect {
+            return self.directory_syncs.add(&mut self.workers, (owner, token), directory, ctx.now);
+        }
+        self.directory_syncs.submit(&mut self.workers);
         let Some(identity) = file_of(&effect).map(FileRef::identity) else {
             let (path, kind, job) = match effect {
                 FileEffect::Discard { token, path, files } => {
@@ -527,6 +535,9 @@ impl Files {
                     ctx.done(owner, token, result);
                 }
             }
+            JobResult::DirectorySynced(tokens, result) => {
+                tokens.into_iter().for_each(|token| ctx.done(owner, token, result.clone()));
+            }
             JobResult::WrittenBack(token, file, result) => {
                 ctx.done(owner, token, result.clone());
                 for (owner, token) in self.busy_mut(&file).on_written_back(&result) {
@@ -557,6 +568,7 @@ impl Files {
     /// Must follow the turn's last effect.
     #[inline]
     pub(crate) fn end_of_turn(&mut self) {
+        self.directory_syncs.submit(&mut self.workers);
         self.workers.end_of_turn();
     }
 

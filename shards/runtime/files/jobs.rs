@@ -32,6 +32,7 @@ pub(super) enum JobResult {
     /// Some of this range was appended to the buffer. The result counts the bytes.
     Read(Token, Read, Range<u64>, io::Result<usize>, BytesMut),
     Synced(Token, FileRef, IoResult<()>),
+    DirectorySynced(Vec<Token>, IoResult<()>),
     WrittenBack(Token, FileRef, IoResult<()>),
     /// A write, allocation or truncation has ended. The result counts the written bytes.
     Modified(Token, FileRef, IoResult<u64>),
@@ -83,9 +84,6 @@ impl Open {
 pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
     let done = move |token, result| JobResult::Outcome(token, FileOutcome::Done(result));
     let (path, job): (PathBuf, Job) = match effect {
-        FileEffect::SyncDirectory { token, directory } => {
-            (directory.clone(), Box::new(move |shared| sync_directory(token, directory, shared)))
-        }
         FileEffect::Rename { token, from, to, files } => {
             let path = from.clone();
             let job = move |shared: &Shared| {
@@ -177,8 +175,8 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> IoError {
 }
 
 /// Opens the directory in order with renames, and then syncs it in the sync queue.
-fn sync_directory(token: Token, directory: PathBuf, shared: &Shared) -> JobResult {
-    let done = move |result| JobResult::Outcome(token, FileOutcome::Done(result));
+pub(super) fn sync_directory(tokens: Vec<Token>, directory: PathBuf, shared: &Shared) -> JobResult {
+    let done = move |result| JobResult::DirectorySynced(tokens, result);
     match despite_shortages(shared, || File::open(&directory)) {
         Ok(open) => {
             let sync = move |shared: &Shared| {

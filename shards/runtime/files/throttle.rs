@@ -1,6 +1,7 @@
-//! Performs the write-backs and the readahead of one disk within the scheduler's limits, and
-//! measures their latency (decision 0075). All cores and disk threads share it.
+//! Keeps the write-backs, readahead and metadata operations of one disk within the scheduler's
+//! limits, and measures the latency of the first two (decision 0075). All threads share it.
 
+use std::cell::Cell;
 use std::io;
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -17,6 +18,11 @@ pub(crate) const READAHEAD_BYTES: u64 = 2 << 20;
 /// The longest wait for the rate. Each connection then still reads about 2 MiB/s, which a response
 /// of 50 MiB needs to arrive within a client's default timeout.
 const READ_DELAY_MAX: Duration = Duration::from_millis(125);
+
+thread_local! {
+    /// How much of its [`DiskLimits::metadata_slice`] the thread has used.
+    static USED_SLICE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
 
 pub(crate) struct DiskThrottle {
     write_backs: JobQueue,
@@ -68,6 +74,16 @@ impl DiskThrottle {
         }
         self.running_write_backs.fetch_sub(1, Relaxed);
         result
+    }
+
+    /// Charges a metadata operation to the calling thread. Returns whether its slice has ended.
+    pub(super) fn ends_slice(&self, time: Duration) -> bool {
+        let Some(slice) = self.state.with(|state| state.limits.metadata_slice) else {
+            return false;
+        };
+        let used = USED_SLICE.get() + time;
+        USED_SLICE.set(if used < slice { used } else { Duration::ZERO });
+        used >= slice
     }
 
     /// Charges one readahead to the rate, and returns when it may start.
@@ -128,6 +144,16 @@ mod tests {
         let throttle = DiskThrottle::new(pool.queue(0));
         throttle.set_limits(limits);
         throttle
+    }
+
+    #[test]
+    fn metadata_operations_end_a_slice_only_while_there_is_a_limit() {
+        let ends = |metadata_slice| {
+            let throttle = throttle(DiskLimits { metadata_slice, ..DiskLimits::default() });
+            [60, 60, 60, 900, 60].map(|micros| throttle.ends_slice(Duration::from_micros(micros)))
+        };
+        assert_eq!(ends(None), [false; 5]);
+        assert_eq!(ends(Some(Duration::from_micros(100))), [false, true, false, true, false]);
     }
 
     #[test]

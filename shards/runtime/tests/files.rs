@@ -554,6 +554,31 @@ fn effects_on_paths_keep_their_order_with_opens() {
 }
 
 #[test]
+fn a_sync_of_a_directory_is_shared_only_with_those_right_before_it() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let (path, token) = (dir.path().join("new"), Token::from_bits);
+    let sync = |id, directory: &std::path::Path| FileEffect::SyncDirectory {
+        token: token(id),
+        directory: directory.into(),
+    };
+    let create = FileEffect::MakeDirectory { token: token(3), path: path.clone() };
+    disk.batch(vec![
+        sync(0, dir.path()),
+        sync(1, &path),
+        sync(2, &path),
+        create,
+        sync(4, &path),
+        sync(5, &path),
+    ]);
+    let mut succeeded = [None; 6];
+    for (token, outcome) in (0..6).map(|_| next(&disk.outcomes)) {
+        succeeded[token.to_bits() as usize] = Some(outcome.done().is_ok());
+    }
+    assert_eq!(succeeded, [true, false, false, true, true, true].map(Some));
+    stop(disk.node);
+}
+
+#[test]
 fn file_replaced_by_a_rename_is_closed() {
     let (disk, dir) = (Disk::start(), disk_dir());
     let [from, to] = ["a.tmp", "a"].map(|name| dir.path().join(name));

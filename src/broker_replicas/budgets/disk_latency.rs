@@ -25,6 +25,8 @@ const READ_HEADROOM: f64 = 4.0;
 const CALM_AFTER: Duration = Duration::from_secs(2);
 /// After this time without reads, their limit starts again from the floor.
 const READS_IDLE_AFTER: Duration = Duration::from_secs(10);
+/// The kernel would let a thread that creates or removes logs keep a shard's CPU for milliseconds.
+const METADATA_SLICE: Duration = Duration::from_micros(200);
 
 /// What the limits must leave room for.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +80,7 @@ impl DiskLatency {
             write_back_requests: (now >= self.behind_until).then_some(requests),
             read_rate: read_rate.map(|it| it as u64),
             readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
+            metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
         }
     }
 

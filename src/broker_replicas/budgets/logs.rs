@@ -54,6 +54,7 @@ pub(crate) struct DiskBudgets {
     pub(crate) recoveries: SharedMemory,
     pub(crate) timestamp_loads: SharedMemory,
     pub(crate) maintenance: SharedMemory,
+    pub(crate) removals: SharedMemory,
     /// The turns for segment checkpoints.
     pub(crate) checkpoints: Locked<CheckpointTurns>,
 }
@@ -81,6 +82,7 @@ impl LogBudgets {
             recoveries: SharedMemory::new(63),
             timestamp_loads: SharedMemory::new(14),
             maintenance: SharedMemory::new(2),
+            removals: SharedMemory::new(6),
             checkpoints: Locked::default(),
         };
         Self {

@@ -425,12 +425,18 @@ impl LogSet {
         (token, step): (Token, LogStep),
         outcome: FileOutcome,
     ) {
-        self.run(cx, token, |log, now, effects, events| {
+        let removal = self.run(cx, token, |log, now, effects, events| {
             log.on_file(now, step, outcome, effects, events);
             if log.needs_care() && log.has_news() {
                 events.push(LogEvent::NeedsCare);
             }
+            let is_removal = log.state() == LogState::Deleting
+                && matches!(effects[..], [FileEffect::Discard { .. }]);
+            is_removal.then(|| std::mem::take(effects))
         });
+        if let Some(effects) = removal {
+            self.scheduler.removals.push(self[token].directory(), token, effects);
+        }
         self.schedule_flush(token);
     }
 
@@ -516,12 +522,32 @@ impl LogSet {
         if !self.scheduler.maintenance.is_empty() {
             self.start_maintenance(cx);
         }
+        if !self.scheduler.removals.is_empty() {
+            self.start_removals(cx);
+        }
     }
 
     #[inline(never)]
     fn start_opening(&mut self, cx: &mut Context<'_>) {
-        for pacer in [&mut self.scheduler.creations, &mut self.scheduler.recoveries] {
-            while let Some((token, mut effects)) = pacer.pop() {
+        while let Some((token, mut effects)) = self.scheduler.next_opened() {
+            submit(cx, token, &mut effects);
+        }
+    }
+
+    #[inline(never)]
+    fn start_removals(&mut self, cx: &mut Context<'_>) {
+        let is_deleting = |it| self.logs.get(it).is_some_and(|it| it.state() == LogState::Deleting);
+        loop {
+            // A log with a timer waits to try again.
+            self.scheduler.removals.retain_running(|it| {
+                is_deleting(it) && self.logs.get(it).is_some_and(|it| it.next_timer().is_none())
+            });
+            let wake_at = |at| _ = self.timers.set(at, Timer::Resume);
+            let Some((token, mut effects)) = self.scheduler.next_removed(cx.now.mono, wake_at)
+            else {
+                break;
+            };
+            if is_deleting(token) {
                 submit(cx, token, &mut effects);
             }
         }

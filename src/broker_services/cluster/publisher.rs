@@ -55,13 +55,12 @@ pub enum ReplicaChange {
 }
 
 impl ReplicaChange {
-    /// The cost of the change, roughly in microseconds. An update may write a file, and a deletion
-    /// renames a directory.
+    /// The cost of the change, roughly in microseconds. An addition allocates a log, an update may
+    /// write a file, and a deletion renames a directory.
     fn cost(&self) -> usize {
         match self {
             Self::Reconfigure(..) | Self::Drain(_) => 1,
-            Self::Add(_) => 8,
-            Self::Update(..) | Self::Delete(..) => 32,
+            Self::Add(_) | Self::Update(..) | Self::Delete(..) => 32,
         }
     }
 }

@@ -11,8 +11,8 @@
 //! | 3 | appends of producers | wait at the cap |
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
-//! | 6 | creations, recoveries | a few logs at a time |
-//! | 7 | seals, deletions | a few logs at a time; spread out while busy |
+//! | 6 | creations, recoveries | a few logs at a time; fewer creations while busy |
+//! | 7 | seals, deletions of segments and logs | a few logs at a time; spread out while busy |
 //! | 8 | cold reads, uploads, removals | limited while busy, but faster than the appends |
 //! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
 
@@ -37,10 +37,17 @@ use crate::setup::Setup;
 
 /// Logs of one log directory that a shard creates at a time, if the node has slots for them.
 const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
+/// The same in a busy directory. More would keep the CPUs from the shards.
+const BUSY_CREATIONS_MAX: usize = 4;
 /// The same for logs that it recovers. Each holds a read of up to 1 MiB.
 const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 /// The same for logs that seal or delete a segment, unless that is urgent.
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
+/// Such work is spread over this time in a busy directory.
+const MAINTENANCE_SPREAD: Duration = Duration::from_secs(3);
+/// The same two for deleted logs whose files are removed.
+const REMOVALS_MAX: Tunable = Tunable::new("removed logs", 1, 4);
+const REMOVAL_SPREAD: Duration = Duration::from_millis(750);
 /// A directory that takes fewer bytes per second has no producers to protect.
 const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
 /// Write-back is behind once less than this fraction of the shared dirty bytes is left.
@@ -55,6 +62,7 @@ pub(super) struct Scheduler {
     pub(super) creations: FileWorkPacer<LogEffects>,
     pub(super) recoveries: FileWorkPacer<LogEffects>,
     pub(super) maintenance: FileWorkPacer<()>,
+    pub(super) removals: FileWorkPacer<LogEffects>,
     pub(super) election_pause: ElectionPause,
     pub(super) is_memory_short: bool,
     directories: Vec<Directory>,
@@ -85,6 +93,7 @@ impl Scheduler {
             creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
             recoveries: FileWorkPacer::new(limit(RECOVERIES_MAX), slots(|it| &it.recoveries)),
             maintenance: FileWorkPacer::new(limit(MAINTAINED_MAX), slots(|it| &it.maintenance)),
+            removals: FileWorkPacer::new(limit(REMOVALS_MAX), slots(|it| &it.removals)),
             election_pause: ElectionPause::of(setup),
             is_memory_short: false,
             directories: vec![Directory::default(); budgets.disks.len()],
@@ -168,6 +177,25 @@ impl Scheduler {
         wake_at: impl FnMut(Instant),
     ) -> Option<Token> {
         let is_busy = |it| self.directories[usize::from(it)].defers_work;
-        self.maintenance.pop_spaced(now, is_busy, wake_at).map(|(log, ())| log)
+        self.maintenance.pop_spaced(now, MAINTENANCE_SPREAD, is_busy, wake_at).map(|(log, ())| log)
+    }
+
+    /// The same for a deleted log whose files may be removed.
+    pub(super) fn next_removed(
+        &mut self,
+        now: Instant,
+        wake_at: impl FnMut(Instant),
+    ) -> Option<(Token, LogEffects)> {
+        let is_busy = |it| self.directories[usize::from(it)].defers_work;
+        self.removals.pop_spaced(now, REMOVAL_SPREAD, is_busy, wake_at)
+    }
+
+    /// The next log that may be created or recovered, with its first effects.
+    pub(super) fn next_opened(&mut self) -> Option<(Token, LogEffects)> {
+        let limit = |it| match self.directories[usize::from(it)].defers_work {
+            true => BUSY_CREATIONS_MAX,
+            false => usize::MAX,
+        };
+        self.creations.pop_within(limit).or_else(|| self.recoveries.pop())
     }
 }

@@ -9,8 +9,6 @@ use crate::budgets::Slots;
 
 /// The longest delay before the first spaced work of a directory, and between two starts.
 const SPACING_MAX: Duration = Duration::from_millis(200);
-/// Spaced work is spread over at most this time after the last addition.
-const SPREAD: Duration = Duration::from_secs(3);
 
 /// Holds what each log's work starts with. A log adds its next work only once the last has begun.
 #[derive(Debug)]
@@ -47,8 +45,13 @@ impl<T> Queue<T> {
     }
 
     /// Whether the next work has waited for its share of the time that is left.
-    fn is_due(&mut self, now: Instant, wake_at: &mut impl FnMut(Instant)) -> bool {
-        let left = self.end_at.get_or_insert(now + SPREAD).since(now);
+    fn is_due(
+        &mut self,
+        now: Instant,
+        spread: Duration,
+        wake_at: &mut impl FnMut(Instant),
+    ) -> bool {
+        let left = self.end_at.get_or_insert(now + spread).since(now);
         let start_at = *self.start_at.get_or_insert_with(|| {
             let at = now + SPACING_MAX.min(left / self.waiting.len() as u32);
             wake_at(at);
@@ -91,19 +94,27 @@ impl<T> FileWorkPacer<T> {
 
     /// The work that may start now, oldest first. It then counts as running.
     pub(crate) fn pop(&mut self) -> Option<(Token, T)> {
-        self.ready().find_map(|(_, queue)| queue.start())
+        self.pop_within(|_| usize::MAX)
+    }
+
+    /// Like [`Self::pop`], with a further `limit` on the running work of each directory.
+    pub(crate) fn pop_within(&mut self, limit: impl Fn(u16) -> usize) -> Option<(Token, T)> {
+        let mut ready = self.ready().filter(|(directory, it)| it.running.len() < limit(*directory));
+        ready.find_map(|(_, queue)| queue.start())
     }
 
     /// Like [`Self::pop`], but spaces out the work of a directory that `is_busy`, so that appends
-    /// find its queue short. It must be called again at each time that it passes to `wake_at`.
+    /// find its queue short. The last starts `spread` after the last addition. This must be called
+    /// again at each time that it passes to `wake_at`.
     pub(crate) fn pop_spaced(
         &mut self,
         now: Instant,
+        spread: Duration,
         is_busy: impl Fn(u16) -> bool,
         mut wake_at: impl FnMut(Instant),
     ) -> Option<(Token, T)> {
         self.ready().find_map(|(directory, queue)| {
-            let may_start = !is_busy(directory) || queue.is_due(now, &mut wake_at);
+            let may_start = !is_busy(directory) || queue.is_due(now, spread, &mut wake_at);
             may_start.then(|| queue.start())?
         })
     }
@@ -161,10 +172,11 @@ mod tests {
     /// The milliseconds at which logs start, if they are queued together and each takes no time.
     fn spaced_starts(logs: u64, is_busy: bool) -> Vec<u128> {
         let mut pacer = FileWorkPacer::new(2, vec![SharedMemory::new(1)]);
+        let spread = Duration::from_secs(3);
         let (mut starts, mut timer) = (Vec::new(), Some(Instant::ZERO));
         (0..logs).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
         while let Some(now) = timer.take() {
-            while pacer.pop_spaced(now, |_| is_busy, |at| timer = Some(at)).is_some() {
+            while pacer.pop_spaced(now, spread, |_| is_busy, |at| timer = Some(at)).is_some() {
                 starts.push(now.since(Instant::ZERO).as_millis());
                 pacer.retain_running(|_| false);
             }

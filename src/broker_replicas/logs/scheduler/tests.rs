@@ -1,7 +1,9 @@
+use base::{Offset, Uuid};
 use io_api::{ColdReads, Space};
 
 use super::*;
 use crate::fixture::Fixture;
+use crate::logs::testing::{TestLogs, config, new_log};
 
 const MB: u64 = 1_000_000;
 const LOG: Token = Token::from_bits(0);
@@ -99,6 +101,7 @@ fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
     assert_eq!([rates.removals[0], rates.uploads], [50 * MB, (8 << 20) + 16 * MB].map(Some));
     assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
+    assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);
     assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
     node.has_space = false;
     let rates = node.run(1, 8 * MB);
@@ -153,5 +156,47 @@ fn each_shard_reports_its_own_queues_and_only_the_primary_the_work_of_the_node()
         let own = [it.dirty_bytes, it.blocked_logs, it.blocked_micros, it.deferred_seals];
         assert_eq!(own, [MB / 10, 1, 300_000, 1]);
         assert_eq!([it.syncs, it.write_bytes_per_second], of_node);
+    }
+}
+
+fn logs(is_busy: bool) -> TestLogs {
+    let mut test = TestLogs::new();
+    if is_busy {
+        test.open_busy();
+    }
+    test
+}
+
+#[test]
+fn a_busy_directory_creates_fewer_logs_at_a_time() {
+    for (is_busy, expected) in [(false, 16), (true, 4)] {
+        let mut test = logs(is_busy);
+        for index in 1..=20 {
+            test.manager.logs_mut().open(&mut test.shard.cx(), new_log(index, config(&[])));
+        }
+        assert_eq!(test.shard.pending_io().len(), expected);
+        test.settle();
+        assert!(!test.manager.logs().is_any_loading());
+    }
+}
+
+#[test]
+fn a_busy_directory_spreads_the_removal_of_deleted_logs() {
+    for (is_busy, expected) in [(false, [0, 0, 0, 0]), (true, [15, 10, 5, 0])] {
+        let mut test = logs(is_busy);
+        let tokens = Vec::from_iter((1..=15).map(|index| test.open(index, config(&[]))));
+        for token in &tokens {
+            test.manager.delete(&mut test.shard.cx(), *token, Offset(1), Uuid([1; 16]));
+        }
+        test.settle();
+        let mut left_after = |time: Duration| {
+            test.shard.now.mono = test.shard.now.mono + time;
+            test.manager.on_time(&mut test.shard.cx());
+            test.settle();
+            tokens.iter().filter(|it| test.manager.logs().get(**it).is_some()).count()
+        };
+        let mut left = vec![left_after(Duration::from_secs(60))];
+        left.extend((0..15).map(|_| left_after(REMOVAL_SPREAD / 15)));
+        assert_eq!([0, 5, 10, 15].map(|step| left[step]), expected);
     }
 }
