@@ -68,7 +68,7 @@ impl Request {
         !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
     }
 
-    /// Whether it appends to so many logs that a pause between two requests raises its cost.
+    /// Whether it appends to so many logs that its cost depends on the time between two requests.
     pub(super) fn must_not_pause(self) -> bool {
         matches!(self, Self::WideProduce | Self::SmallBatches)
     }
