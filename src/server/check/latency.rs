@@ -21,7 +21,7 @@ pub(super) fn check(layout: &Layout, report: &mut Report) {
     let polling = if layout.polls() { &layout.data[..] } else { &[] };
     let findings = Host(Path::new("/")).findings(&layout.numa_nodes, polling);
     if findings.is_empty() {
-        report.ok(SUBJECT, "no visible setting of the host adds latency");
+        report.ok(SUBJECT, "no visible setting of the CPUs or the kernel adds latency");
     }
     for finding in &findings {
         match layout.polls() {
