@@ -32,7 +32,7 @@ fn segments_roll_at_different_sizes_below_their_limit() {
         [lengths.iter().min(), lengths.iter().max()].map(|it| *it.unwrap())
     };
     assert_eq!(lengths(Some("0")), [104, 104]);
-    for (percent, least) in [(None, 98), (Some("50"), 52)] {
+    for (percent, least) in [(None, 98_i64), (Some("50"), 52)] {
         let [shortest, longest] = lengths(percent);
         assert!((least..least.midpoint(104)).contains(&shortest), "{percent:?}: {shortest}");
         assert!((shortest + 1..=104).contains(&longest), "{percent:?}: {longest}");
