@@ -49,7 +49,9 @@ fn setup(subject: ProducerKind) -> Setup {
 }
 
 #[track_caller]
-fn check(setup: Setup, steps: impl IntoIterator<Item = Step>) -> ExcuseCounts {
+fn check(mut setup: Setup, steps: impl IntoIterator<Item = Step>) -> ExcuseCounts {
+    // The scripts choose the batch that rolls a segment.
+    setup.settings.extend(settings(&[("corelane.segment.size.jitter.percent", "0")]));
     let report = run_script(setup, steps.into_iter().collect(), Options::default());
     let counts = report.outcome.unwrap_or_else(|violation| panic!("{violation}"));
     assert!(counts.acknowledged > 0, "{counts}");

@@ -4,8 +4,9 @@ use base::{Duration, Offset};
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::scripted::{Cluster, Configs, Entity};
+use sim_driver::Link;
 
-use super::{assert_within, largest_write_after_start, silence_connections};
+use super::{assert_within, silence_connections};
 
 /// Node 0 leads the topic `t`, and node 1 follows.
 fn replicated(configs: Configs<'_>) -> Cluster {
@@ -23,6 +24,19 @@ fn lagging(configs: Configs<'_>, batches: usize) -> Cluster {
         cluster.write("t", ("key", Some(&[0; 9_900])));
     }
     cluster
+}
+
+/// Starts the follower, and returns the most that its log grows without a pause. It appends one
+/// response over several turns, and the next follows after a round trip.
+fn largest_response_after_start(cluster: &mut Cluster) -> u64 {
+    cluster.world().set_link(1, Link { distance: Duration::from_millis(10), loss_percent: 0 });
+    cluster.start(1);
+    let sizes = Vec::from_iter((0..600).map(|_| {
+        cluster.run_ms(5);
+        cluster.files(1, "t-0", ".log")[0].1 as u64
+    }));
+    let bursts = sizes.chunk_by(|before, after| after > before);
+    bursts.map(|sizes| sizes[sizes.len() - 1] - sizes[0]).max().unwrap()
 }
 
 /// The milliseconds until a write with `acks=all` is acknowledged.
@@ -117,8 +131,7 @@ fn a_follower_fetches_up_to_both_size_limits_but_at_least_one_batch() {
     ];
     for (configs, bytes) in table {
         let mut cluster = lagging(configs, 130);
-        let largest = largest_write_after_start(&mut cluster, 1, ("t-0", ".log"));
-        assert_within(largest, bytes - 9_999..=bytes, configs);
+        assert_within(largest_response_after_start(&mut cluster), bytes - 9_999..=bytes, configs);
     }
 }
 
