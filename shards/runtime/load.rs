@@ -2,12 +2,10 @@
 
 use base::Duration;
 use io_api::{Instant, ShardId};
-use recording::{Entry, Event, Recorder, StallKind};
+use recording::{Entry, Event, Peak, Recorder, SHORT_MIN, STALL_MIN, StallKind};
 
 use crate::counters::Counters;
 
-/// A turn of this length, or one that is this late, delays every request of the core noticeably.
-const STALL_MIN: Duration = Duration::from_millis(50);
 /// Reading the CPU time is a system call, so this much busy time lies between two readings.
 const CPU_READING_NANOS: u64 = 5_000_000;
 
@@ -20,6 +18,8 @@ pub(crate) struct LoadMeter {
     /// The thread's CPU time and busy time in nanoseconds, at a recent moment.
     reading: (u64, u64),
     cpu_nanos: fn() -> u64,
+    /// Of the turns, and of their delays.
+    peak: Peak,
     recorder: Recorder,
     shards: Vec<ShardId>,
 }
@@ -27,13 +27,14 @@ pub(crate) struct LoadMeter {
 impl LoadMeter {
     pub(crate) fn new(recorder: Recorder, shards: Vec<ShardId>) -> Self {
         let (due, cpu_nanos) = (Instant::FAR_FUTURE, uring::thread_cpu_nanos);
-        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, recorder, shards }
+        let peak = Peak::default();
+        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, peak, recorder, shards }
     }
 
     /// Also ends the previous turn, unless the core was idle in between.
     #[inline]
     pub(crate) fn start_turn(&mut self, now: Instant, counters: &Counters) {
-        if self.turn_started.is_none() && now > self.due && now.since(self.due) >= STALL_MIN {
+        if self.turn_started.is_none() && now > self.due && now.since(self.due) >= SHORT_MIN {
             self.count_stall(now, now.since(self.due), StallKind::Paused, counters);
         }
         self.end_turn(now, counters);
@@ -46,7 +47,7 @@ impl LoadMeter {
         let Some(started) = self.turn_started.take() else { return };
         let nanos = now.as_nanos().saturating_sub(started.as_nanos());
         counters.busy_nanos.add(nanos);
-        if u128::from(nanos) >= STALL_MIN.as_nanos() {
+        if u128::from(nanos) >= SHORT_MIN.as_nanos() {
             self.end_long_turn(now, nanos, counters);
         }
     }
@@ -74,15 +75,20 @@ impl LoadMeter {
 
     #[cold]
     fn end_long_turn(&mut self, now: Instant, nanos: u64, counters: &Counters) {
-        let is_blocked = self.read_time_off_cpu(counters) >= nanos / 2;
+        let time = Duration::from_nanos(nanos);
+        let is_blocked = time < STALL_MIN || self.read_time_off_cpu(counters) >= nanos / 2;
         let kind = if is_blocked { StallKind::Blocked } else { StallKind::Busy };
-        self.count_stall(now, Duration::from_nanos(nanos), kind, counters);
+        self.count_stall(now, time, kind, counters);
     }
 
     #[cold]
-    fn count_stall(&self, now: Instant, time: Duration, kind: StallKind, counters: &Counters) {
-        counters.stalls.add(1);
-        counters.stall_nanos.add(time.as_nanos() as u64);
+    fn count_stall(&mut self, now: Instant, time: Duration, kind: StallKind, counters: &Counters) {
+        if time >= STALL_MIN {
+            counters.stalls.add(1);
+            counters.stall_nanos.add(time.as_nanos() as u64);
+        } else if !self.peak.raise(now, time) {
+            return;
+        }
         for shard in &self.shards {
             self.recorder.add(Entry::new(now, time, Event::Stall { shard: shard.0, kind }));
         }
@@ -114,6 +120,19 @@ mod tests {
         meter.start_turn(at(1070), &counters);
         let read = counters.read();
         assert_eq!((read.busy_nanos, read.stalls, read.stall_nanos), (120_000_000, 1, 70_000_000));
+    }
+
+    #[test]
+    fn the_longest_short_turn_of_a_second_is_recorded_and_is_no_stall() {
+        let (mut meter, counters) = meter();
+        [0, 1, 4, 13, 18].into_iter().for_each(|ms| meter.start_turn(at(ms), &counters));
+        let busy = recording::ShardBusy { percent: 5, ..Default::default() };
+        meter.recorder.set_busy(ShardId(3), busy);
+        Archivist::new(meter.recorder.clone(), 4).archive(base::Now { mono: at(0), wall_ms: 0 });
+        let entries = Query::ALL.run(&meter.recorder, 1, 4, 0).entries().unwrap();
+        let event = Event::Stall { shard: 3, kind: StallKind::Blocked };
+        assert_eq!(entries, [Entry { start_ms: 4, duration_ms: 9, count: 1, event }]);
+        assert_eq!(counters.stalls.read(), 0);
     }
 
     #[test]

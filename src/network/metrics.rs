@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Now, ShardId, Slab, Token, TopicPartition};
 use metadata::Image;
-use protocol::{ErrorCode, Str};
-use recording::{Entry, SLOW_MIN};
+use protocol::{ApiKey, ErrorCode, Str};
+use recording::{Entry, Peak, SLOW_MIN};
 use telemetry::{ApiReport, AppendTimes, Latency, SlowRequest, Stage};
 
 use crate::class::{Class, Role};
@@ -39,6 +39,7 @@ pub(crate) struct RequestMetrics {
     apis: Vec<Option<Box<ApiMetrics>>>,
     slowest: Slowest<Trace>,
     unrecorded: Unrecorded,
+    produce_peak: Peak,
     last_client_request: Option<Instant>,
 }
 
@@ -68,6 +69,7 @@ impl RequestMetrics {
             apis: Vec::new(),
             slowest,
             unrecorded: Unrecorded::default(),
+            produce_peak: Peak::default(),
             last_client_request: None,
         }
     }
@@ -107,6 +109,12 @@ impl RequestMetrics {
         }
         let kind = Kind { key: request.api.key, class };
         self.insert(Trace::new(kind, &request.client, request.received_at.max(resumed_at), now))
+    }
+
+    /// Whether the flight recorder wants a request that has taken `time` until now.
+    #[inline]
+    pub(crate) fn is_slow(&self, now: Instant, key: ApiKey, time: Duration) -> bool {
+        time >= SLOW_MIN || (key == ApiKey::Produce && self.produce_peak.is_exceeded_by(now, time))
     }
 
     pub(crate) fn insert(&mut self, trace: Trace) -> Token {
@@ -196,7 +204,7 @@ impl RequestMetrics {
         if trace.kind.is_long_poll() && total < LONG_POLL_DELAY_MIN {
             return;
         }
-        if total >= SLOW_MIN {
+        if total >= SLOW_MIN || (trace.append.is_some() && self.produce_peak.raise(now, total)) {
             self.unrecorded.add(now, &trace, times);
         }
         if self.is_enabled {

@@ -71,7 +71,7 @@ impl Archivist {
         if self.loads.is_idle() {
             new.retain(matters_when_idle);
         }
-        let is_slow = new.iter().any(|it| matches!(it.event, Event::Request(_)));
+        let is_slow = new.iter().any(|it| matches!(it.event, Event::Request(_)) && !it.is_short());
         new.extend(self.loads.sample(now.mono, self.data_shards, is_slow));
         if new.is_empty() {
             return;
@@ -106,7 +106,8 @@ fn matters_when_idle(entry: &Entry) -> bool {
 /// A call seems slow if the node was paused during it.
 fn drop_paused_disk_waits(entries: &mut Vec<Entry>) {
     let is_pause = |it: &&Entry| matches!(it.event, Event::Stall { kind: StallKind::Paused, .. });
-    let Some(pause) = entries.iter().find(is_pause).cloned() else { return };
+    let longest = entries.iter().filter(is_pause).max_by_key(|it| it.duration_ms);
+    let Some(pause) = longest.cloned() else { return };
     entries.retain(|it| {
         let overlap_ms = it.end_ms().min(pause.end_ms()) - it.start_ms.max(pause.start_ms);
         !matches!(it.event, Event::DiskWait { .. }) || overlap_ms < i64::from(it.duration_ms / 2)

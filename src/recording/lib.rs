@@ -13,6 +13,7 @@ mod file;
 mod load;
 mod model;
 mod page;
+mod peak;
 mod recorder;
 mod summary;
 #[cfg(test)]
@@ -23,8 +24,9 @@ pub use file::{FILE_NAME, FileRing, SLOT_BYTES};
 pub use load::{ClientLoad, SATURATED_PERCENT, ShardBusy};
 pub use model::{
     BusyClient, Client, DiskOperation, Entry, Event, Load, Missing, Partition, Recording,
-    Recordings, Request, SLOW_MIN, SLOW_MS_MIN, Stages, StallKind, whole_ms,
+    Recordings, Request, SHORT_MIN, SHORT_MS_MIN, SLOW_MIN, STALL_MIN, Stages, StallKind, whole_ms,
 };
 pub use page::{Page, Query};
+pub use peak::Peak;
 pub use recorder::Recorder;
 pub use summary::Summary;

@@ -5,10 +5,14 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, PartitionIndex};
 
-/// A shorter request, disk wait or throttle time is not recorded.
-pub const SLOW_MS_MIN: u32 = 20;
+/// Every request, disk call or throttle time of this length is recorded.
+pub const SLOW_MIN: Duration = Duration::from_millis(20);
+/// The same for a turn, or for the delay of one.
+pub const STALL_MIN: Duration = Duration::from_millis(50);
+/// Below those, the longest Produce request, disk call and turn of a second need this length.
+pub const SHORT_MS_MIN: u32 = 2;
 /// The same as a duration.
-pub const SLOW_MIN: Duration = Duration::from_millis(SLOW_MS_MIN as u64);
+pub const SHORT_MIN: Duration = Duration::from_millis(SHORT_MS_MIN as u64);
 const TEXT_BYTES_MAX: usize = 100;
 
 /// A duration as it is recorded.
@@ -54,6 +58,15 @@ impl Entry {
         Self { start_ms: end_ms - i64::from(duration_ms), duration_ms, count: 1, event }
     }
 
+    /// Whether it was recorded only as the longest of its second. Its count is then 1.
+    pub fn is_short(&self) -> bool {
+        match self.event {
+            Event::Request(_) | Event::DiskWait { .. } => self.duration_ms < whole_ms(SLOW_MIN),
+            Event::Stall { .. } => self.duration_ms < whole_ms(STALL_MIN),
+            _ => false,
+        }
+    }
+
     /// When it ended.
     pub fn end_ms(&self) -> i64 {
         self.start_ms.saturating_add(self.duration_ms.into())
@@ -65,7 +78,7 @@ impl Entry {
 pub enum Event {
     /// A request took long. The duration omits throttle time and deliberate waits.
     Request(Box<Request>),
-    /// A shard served nothing for 50 ms or more.
+    /// A shard served nothing for the duration.
     Stall {
         /// The shard with the longest stall.
         shard: u16,
@@ -146,6 +159,7 @@ pub enum StallKind {
     /// It woke up late, because the node was paused or got no CPU.
     Paused,
     /// It was off the CPU for most of one turn: paused, preempted, or blocked in a system call.
+    /// Every short turn has this kind, because its CPU time is not known precisely enough.
     Blocked,
     /// It computed for most of one turn.
     Busy,

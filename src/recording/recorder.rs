@@ -55,7 +55,9 @@ impl Recorder {
     pub fn add(&self, mut entry: Entry) {
         self.0.inbox.with(|inbox| {
             // The count of a stall is that of its shards.
-            if let Event::Stall { shard, kind } = entry.event {
+            if let Event::Stall { shard, kind } = entry.event
+                && !entry.is_short()
+            {
                 match inbox.stalled.contains(&(shard, kind)) {
                     true => entry.count = 0,
                     false => inbox.stalled.push((shard, kind)),

@@ -12,8 +12,16 @@ pub struct Summary(Vec<Entry>);
 
 impl Summary {
     /// The longer of two similar entries stays, with the sum of their counts.
-    pub fn add(&mut self, entry: Entry) {
-        if let Some(known) = self.0.iter_mut().find(|it| are_similar(&it.event, &entry.event)) {
+    /// [Short](Entry::is_short) entries stay apart from the others, and are not counted.
+    pub fn add(&mut self, mut entry: Entry) {
+        let is_short = entry.is_short();
+        let is_similar =
+            |it: &Entry| it.is_short() == is_short && are_similar(&it.event, &entry.event);
+        let known = self.0.iter_mut().find(|it| is_similar(it));
+        if is_short {
+            entry.count = known.is_none().into();
+        }
+        if let Some(known) = known {
             known.count = known.count.saturating_add(entry.count);
             if entry.duration_ms > known.duration_ms {
                 *known = Entry { count: known.count, ..entry };
@@ -32,10 +40,14 @@ impl Summary {
     }
 }
 
-/// Removes the mildest entry of the most numerous kind, so that no kind displaces another.
+/// Removes the mildest entry of the most numerous kind, so that no kind displaces another. Short
+/// entries go first.
 pub(crate) fn drop_mildest(entries: &mut Vec<Entry>) {
-    let mut counts = [0_usize; KINDS];
-    entries.iter().for_each(|it| counts[kind(&it.event)] += 1);
+    let mut counts = [(0_usize, 0_usize); KINDS];
+    for entry in &*entries {
+        let (short, all) = &mut counts[kind(&entry.event)];
+        (*short, *all) = (*short + usize::from(entry.is_short()), *all + 1);
+    }
     let largest = (0..KINDS).max_by_key(|kind| counts[*kind]);
     let candidates = entries.iter().enumerate().filter(|(_, it)| Some(kind(&it.event)) == largest);
     let mildest = candidates.min_by_key(|(_, entry)| match &entry.event {

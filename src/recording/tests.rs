@@ -195,6 +195,17 @@ fn a_pause_is_one_entry_and_no_slow_disk() {
 }
 
 #[test]
+fn short_delays_are_not_counted_and_do_not_join_long_ones() {
+    let mut node = Node::new();
+    for (ms, shard) in [(3, 0), (60, 0), (49, 1), (50, 2), (4, 3)] {
+        node.add(ms, stall(shard, StallKind::Blocked));
+    }
+    node.pass(1);
+    let found = Vec::from_iter(node.entries().iter().map(|it| (it.duration_ms, it.count)));
+    assert_eq!(found, [(49, 1), (60, 2)]);
+}
+
+#[test]
 fn an_idle_node_records_only_long_waits() {
     let mut node = Node::new();
     for ms in [99, 100] {

@@ -1,10 +1,12 @@
 //! What was wrong with one node during a wait: a stall, its disk or its load.
 
+use base::SortedSet;
 use recording::{
-    BusyClient, DiskOperation, Entry, Event, Load, Recording, SATURATED_PERCENT, StallKind,
+    BusyClient, DiskOperation, Entry, Event, Load, Recording, SATURATED_PERCENT, SLOW_MIN,
+    StallKind, whole_ms,
 };
 
-use crate::model::Cause;
+use crate::model::{CONTEXT_MS, Cause};
 use crate::timeline::{RESOLUTION_MS, Timeline, covered_ms, covers, overlap_ms};
 use crate::wording::{self, time};
 
@@ -75,6 +77,24 @@ impl<'a> Node<'a> {
         format!("{role} {}", self.id())
     }
 
+    /// Whether a request or stall of a few milliseconds is ordinary here. It is if most seconds of
+    /// the minute before or after it have one of over half its length.
+    pub(crate) fn is_usual(&self, delay: &Entry) -> bool {
+        let similar = match delay.event {
+            _ if delay.duration_ms >= whole_ms(SLOW_MIN) => return false,
+            Event::Request(_) => &self.requests,
+            _ => &self.stalls,
+        };
+        let at = delay.start_ms;
+        let minutes = [(at.saturating_sub(CONTEXT_MS), at), (at, at.saturating_add(CONTEXT_MS))];
+        minutes.into_iter().any(|(from, to)| {
+            let long =
+                similar.between(from, to).filter(|it| it.duration_ms > delay.duration_ms / 2);
+            let seconds = SortedSet::from_iter(long.map(|it| it.start_ms / RESOLUTION_MS));
+            2 * seconds.len() as i64 * RESOLUTION_MS > CONTEXT_MS
+        })
+    }
+
     /// The cause of the stalls that went on during most of the wait.
     pub(crate) fn stall(&self, wait: &Entry, shards: Shards) -> Option<Condition> {
         let stalls = || self.stalls.near(wait, 0).filter(|it| self.affects(it, shards));
@@ -131,7 +151,8 @@ impl<'a> Node<'a> {
         // A shard that never sleeps is preempted now and then.
         let is_brief = i64::from(stall.duration_ms) < RESOLUTION_MS / 2;
         let saturation = self.saturation(stall, Some([shard; 2])).filter(|_| is_brief);
-        let clause = format!("whose shard {shard} was blocked or preempted for {length}");
+        let state = if stall.is_short() { "busy, blocked" } else { "blocked" };
+        let clause = format!("whose shard {shard} was {state} or preempted for {length}");
         saturation.or(Some(Condition::new(Cause::BlockedShard, self.id(), clause)))
     }
 
@@ -168,8 +189,9 @@ impl<'a> Node<'a> {
 
     /// A shard also counts as busy while it is blocked, be it once or by many writes.
     fn is_saturated(&self, entry: &Entry) -> bool {
-        let is_off_cpu =
-            |it: &Entry| !matches!(it.event, Event::Stall { kind: StallKind::Busy, .. });
+        let is_off_cpu = |it: &Entry| {
+            !it.is_short() && !matches!(it.event, Event::Stall { kind: StallKind::Busy, .. })
+        };
         let is_in_writes = |stall: &Entry| {
             self.disk_waits.near(stall, 0).any(|it| {
                 matches!(it.event, Event::DiskWait { operation: DiskOperation::Write, .. })

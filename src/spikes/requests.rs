@@ -5,7 +5,7 @@
 //! | Stage | Then, in this order | Otherwise |
 //! |---|---|---|
 //! | `queue` | the client's earlier request, load | unknown |
-//! | `cross_shard` | a shard move, load | unknown |
+//! | `cross_shard` | a shard move, load | a blocked shard if it is short, or unknown |
 //! | `append` | the disk, a shard move, load | unknown |
 //! | `sync` | the disk | slow disk |
 //! | `replication` | the follower's stall, disk or absence; load; the network | slow follower |
@@ -14,7 +14,7 @@
 
 use base::SortedSet;
 use recording::DiskOperation::{self, Other, Read, Sync, Write};
-use recording::{Entry, Event, Request};
+use recording::{Entry, Event, Request, STALL_MIN, whole_ms};
 
 use crate::changes::Cluster;
 use crate::conditions::{Condition, Node, Shards};
@@ -95,7 +95,9 @@ impl<'a> SlowRequest<'a> {
                 it.request.client == request.client && it.longest_stage().0 != Stage::Queue
             }),
             Stage::CrossShard => here(node.shard_move(entry)),
-            Stage::Append => here(node.disk(entry, WRITES).or_else(|| node.shard_move(entry))),
+            Stage::Append => {
+                here(node.disk(entry, self.writes()).or_else(|| node.shard_move(entry)))
+            }
             Stage::Sync => Some(self.here(self.sync())),
             Stage::Replication => request.follower.map(|id| self.replication(id)),
             Stage::Process if READING_APIS.contains(&&*request.api) => {
@@ -109,7 +111,7 @@ impl<'a> SlowRequest<'a> {
             }
             Stage::Send => Some(self.here(self.send())),
         };
-        specific.or_else(|| here(self.backlog()))
+        specific.or_else(|| here(self.backlog().or_else(|| self.late_shard())))
     }
 
     /// The cause of a simultaneous request that has waited for the same thing.
@@ -138,6 +140,23 @@ impl<'a> SlowRequest<'a> {
         saturation.or_else(|| self.node.adjacent_stall(self.entry, self.shards()))
     }
 
+    /// A node records few of its short stalls, and cannot time the wake-up of a sleeping shard. But
+    /// nothing else delays a message between two shards.
+    fn late_shard(&self) -> Option<Condition> {
+        let is_short = self.entry.duration_ms < whole_ms(STALL_MIN);
+        (is_short && self.longest_stage().0 == Stage::CrossShard).then(|| {
+            let clause = "where a shard was busy or got no CPU".to_owned();
+            Condition::new(Cause::BlockedShard, self.node.id(), clause)
+        })
+    }
+
+    /// The calls that an append can have waited for. A sync in the background outlasts a short wait
+    /// too often to explain it.
+    fn writes(&self) -> &'static [DiskOperation] {
+        let is_unsynced = self.entry.is_short() && self.request.stages.sync == 0;
+        if is_unsynced { &[Write] } else { WRITES }
+    }
+
     fn sync(&self) -> Condition {
         self.node.disk(self.entry, WRITES).or_else(|| self.backlog()).unwrap_or_else(|| {
             let clause = format!("whose log took {} to sync", time(self.request.stages.sync));
@@ -163,7 +182,7 @@ impl<'a> SlowRequest<'a> {
         let follower = cluster.nodes.get(&id);
         let follower = follower.filter(|it| it.recording.complete_since_ms <= entry.start_ms);
         let fault =
-            follower.and_then(|it| it.stall(entry, None).or_else(|| it.disk(entry, WRITES)));
+            follower.and_then(|it| it.stall(entry, None).or_else(|| it.disk(entry, self.writes())));
         if let Some(fault) = fault {
             return there(fault);
         }

@@ -45,7 +45,7 @@ fn on_node(
             let condition = node.saturation(entry, Some([load.shard; 2]))?;
             (format!("Requests competed for {}", node.name()), condition)
         }
-        _ if entry.duration_ms < threshold_ms => return None,
+        _ if entry.duration_ms < threshold_ms || node.is_usual(entry) => return None,
         Event::Request(request) if !request.is_from_node && *request.api != *FORWARDED => {
             SlowRequest::new(cluster, node, entry)?.diagnose()
         }

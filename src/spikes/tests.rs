@@ -44,6 +44,32 @@ fn a_query_selects_by_time_and_delay_and_keeps_the_worst() {
 }
 
 #[test]
+fn a_short_delay_is_a_spike_if_it_is_twice_as_long_as_usual() {
+    let find = |usual_ms: u32, events: &str| {
+        let usual = (0..120).map(|at| format!("1 {at}500 {usual_ms} Produce replication 3\n"));
+        let all = recordings(&(String::from_iter(usual) + events));
+        let spikes = explain(&all, &Query { threshold_ms: 2, ..ALL }).spikes.into_iter();
+        Vec::from_iter(spikes.map(|it| it.sentence))
+    };
+    let wait = "1 60000 8 Produce replication 2\n";
+    assert_eq!(find(5, wait), [""; 0]);
+    let late = "Produce waited 8 ms on broker 1, where a shard was busy or got no CPU.";
+    assert_eq!(find(3, "1 60000 8 Produce cross_shard"), [late]);
+    for (evidence, clause) in [
+        ("2 60001 6 blocked 4", "whose shard 4 was busy, blocked or preempted for 6 ms"),
+        ("2 60001 6 paused 4", "which was paused or got no CPU for 6 ms"),
+        ("2 60001 6 write", "whose disk took 6 ms to write (/data)"),
+        (
+            "2 60001 90 sync",
+            "which recorded nothing that explains it, so check its network and host",
+        ),
+    ] {
+        let expected = format!("Produce waited 8 ms for broker 2, {clause}.");
+        assert_eq!(find(3, &format!("{wait}{evidence}")), [expected]);
+    }
+}
+
+#[test]
 fn missing_evidence_is_reported_and_clears_no_follower() {
     let mut all = recordings("1 0 200 Produce replication 2");
     (all.nodes[1].complete_since_ms, all.nodes[1].read_ms) = (5_000, 9_000);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{Duration, Instant};
-use recording::{DiskOperation, Entry, Event, Recorder, SLOW_MIN};
+use recording::{DiskOperation, Entry, Event, Recorder, SHORT_MIN};
 
 use crate::disk_queues::QueueKind;
 use crate::settings::Settings;
@@ -33,11 +33,11 @@ impl DiskWaits {
         kind: QueueKind,
     ) {
         let (operation, time_min) = match kind {
-            QueueKind::Syncs => (DiskOperation::Sync, SLOW_MIN),
-            QueueKind::Reads => (DiskOperation::Read, SLOW_MIN),
-            QueueKind::Writes => (DiskOperation::Write, SLOW_MIN),
+            QueueKind::Syncs => (DiskOperation::Sync, SHORT_MIN),
+            QueueKind::Reads => (DiskOperation::Read, SHORT_MIN),
+            QueueKind::Writes => (DiskOperation::Write, SHORT_MIN),
             QueueKind::WriteBacks => (DiskOperation::Write, SLOW_WRITE_BACK_MIN),
-            QueueKind::Resizes | QueueKind::Paths => (DiskOperation::Other, SLOW_MIN),
+            QueueKind::Resizes | QueueKind::Paths => (DiskOperation::Other, SHORT_MIN),
             // No request waits for these.
             QueueKind::Removals | QueueKind::Reclaims | QueueKind::Closes => return,
         };

@@ -3,7 +3,7 @@
 
 use base::{Instant, NodeId, ShardId};
 use metadata::Image;
-use recording::{Entry, Event, Partition, Request, Stages, whole_ms};
+use recording::{Entry, Event, Partition, Request, SLOW_MIN, Stages, whole_ms};
 use telemetry::Stage;
 
 use super::trace::{Kind, Times, Trace};
@@ -30,7 +30,9 @@ impl Unrecorded {
         let new = |count| Group { key, count, end, times, trace: trace.clone() };
         let is_faster = |it: &Group| it.times.of(Stage::Total) < times.of(Stage::Total);
         if let Some(group) = self.0.iter_mut().find(|it| it.key == key) {
-            group.count = group.count.saturating_add(1);
+            let is_short = |it: &Times| it.of(Stage::Total) < SLOW_MIN;
+            let is_counted = !is_short(&times) && !is_short(&group.times);
+            group.count = group.count.saturating_add(is_counted.into());
             if is_faster(group) {
                 *group = new(group.count);
             }

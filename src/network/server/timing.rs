@@ -6,7 +6,7 @@ use base::{Duration, Instant, ShardId, Token};
 use client_stats::{ClientInterval, ClientName};
 use io_api::SocketId;
 use metadata::Image;
-use recording::{BusyClient, ClientLoad, Event, Recorder, SLOW_MIN};
+use recording::{BusyClient, ClientLoad, Event, Recorder, SHORT_MIN, SLOW_MIN};
 use telemetry::AppendTimes;
 
 use super::{Entry, Server};
@@ -19,7 +19,8 @@ impl<S: Default> Server<S> {
     /// Whether the request needs [`Server::set_append_times`].
     #[inline]
     pub fn is_timed(&self, now: Instant, request: Token) -> bool {
-        self.requests.get(request).is_some_and(|it| it.trace != Token::NONE || it.is_slow(now))
+        let is_timed = |it: &Entry<S>| it.trace != Token::NONE || it.is_slow(now, &self.metrics);
+        self.requests.get(request).is_some_and(is_timed)
     }
 
     /// Divides a Produce request's time into stages.
@@ -57,7 +58,7 @@ impl<S> Entry<S> {
     /// Its handler has responded, or its client has gone.
     #[inline(always)]
     pub(super) fn end(&mut self, now: Instant, metrics: &mut RequestMetrics) -> Delivery {
-        if self.is_slow(now) {
+        if self.is_slow(now, metrics) {
             self.end_slow(now, metrics);
         }
         Delivery { kind: Some(self.kind()), trace: self.trace, queued: now, blocked_nanos: 0 }
@@ -82,8 +83,10 @@ impl<S> Entry<S> {
     }
 
     #[inline]
-    fn is_slow(&self, now: Instant) -> bool {
-        now >= self.context.received_at + SLOW_MIN
+    fn is_slow(&self, now: Instant, metrics: &RequestMetrics) -> bool {
+        let received_at = self.context.received_at;
+        now >= received_at + SHORT_MIN
+            && metrics.is_slow(now, self.context.api.key, now.since(received_at))
     }
 
     #[inline]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use client::Result;
 use client::error::fatal;
-use recording::{Recordings, SLOW_MS_MIN};
+use recording::{Recordings, SHORT_MS_MIN};
 use spikes::{Explanation, Query, THRESHOLD_MS};
 
 use crate::report::{Report, Table, counted, row};
@@ -23,9 +23,10 @@ pub(crate) struct Explain {
     /// The end [default: now].
     #[arg(long, value_name = "TIME", value_parser = parse::time)]
     until: Option<i64>,
-    /// The shortest delay that counts as a spike.
+    /// The shortest delay that counts as a spike. One of a few milliseconds must also be twice as
+    /// long as is usual on its node.
     #[arg(long, value_name = "MS", default_value_t = THRESHOLD_MS)]
-    #[arg(value_parser = clap::value_parser!(u32).range(i64::from(SLOW_MS_MIN)..))]
+    #[arg(value_parser = clap::value_parser!(u32).range(i64::from(SHORT_MS_MIN)..))]
     threshold_ms: u32,
     /// Show only this many spikes, those with the longest delays.
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
@@ -56,10 +57,10 @@ impl Explain {
             let reason = explanation.gaps.first().map_or("", |it| &it.sentence);
             return Err(fatal(format!("there are no recordings to explain. {reason}")));
         }
-        let finest = Query { threshold_ms: SLOW_MS_MIN, ..query.clone() };
+        let finest = Query { threshold_ms: SHORT_MS_MIN, ..query.clone() };
         if explanation.spikes.is_empty() && !spikes::explain(&recordings, &finest).spikes.is_empty()
         {
-            terminal::note(&format!("--threshold-ms {SLOW_MS_MIN} would show shorter delays."));
+            terminal::note(&format!("--threshold-ms {SHORT_MS_MIN} would show shorter delays."));
         }
         Ok(report(&query, explanation))
     }

@@ -156,3 +156,31 @@ fn throttled_and_busy_clients_are_recorded() {
     assert_eq!((&*client.id, entries[0].start_ms, entries[0].duration_ms), ("admin", 0, 300));
     assert_eq!((load.requests_per_second, &*load.clients[0].client.id), (51, "client"));
 }
+
+#[test]
+fn a_short_produce_request_is_recorded_if_it_is_the_longest_of_its_second() {
+    let mut harness = Harness::new(64 * MB);
+    let recorded = [1, 5, 4, 6, 990, 3].map(|ms| {
+        harness.connect(&[produce(-1, 0)]);
+        harness.settle();
+        let (arrived, request) = (harness.now, harness.pending[0].0);
+        harness.advance(Duration::from_millis(ms));
+        if harness.server.is_timed(harness.now, request) {
+            let times = telemetry::AppendTimes {
+                arrived,
+                written: arrived,
+                stored: arrived,
+                done: harness.now,
+                topic: base::Uuid([1; 16]),
+                partition: base::PartitionIndex(0),
+                shard: ShardId(0),
+                follower: base::NodeId(2),
+            };
+            harness.server.set_append_times(request, times);
+        }
+        respond(&mut harness);
+        harness.settle();
+        harness.server.metrics.next_unrecorded(ShardId(0), None).map_or(0, |it| it.duration_ms)
+    });
+    assert_eq!(recorded, [0, 5, 0, 6, 990, 3]);
+}
