@@ -34,7 +34,9 @@ pub use file::{
 };
 pub use operation::{Completion, Operation, OperationId};
 pub use pool::{Job, JobQueue, Slot, ThreadPool, pause};
-pub use probe::{BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit};
+pub use probe::{
+    BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit, reserve_descriptors,
+};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, WakeReason, ignore_hangups};
 pub use socket::{Listener, Socket, SocketBuffers};

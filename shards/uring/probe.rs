@@ -201,6 +201,18 @@ pub fn raise_open_files_limit() -> io::Result<()> {
     Ok(())
 }
 
+/// Makes the process's table of descriptors hold `count` of them. Whenever the kernel doubles that
+/// table, it blocks each thread that needs a descriptor for an RCU grace period, which takes
+/// milliseconds.
+///
+/// # Errors
+/// The count is above the limit on open files, or the kernel lacks memory.
+pub fn reserve_descriptors(count: u32) -> io::Result<()> {
+    let any = rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC)?;
+    let last = i32::try_from(count.saturating_sub(1)).unwrap_or(i32::MAX);
+    Ok(rustix::io::fcntl_dupfd_cloexec(any, last).map(drop)?)
+}
+
 fn needed_opcodes() -> [(u8, &'static str); 4] {
     [
         (opcode::PollAdd::CODE, "POLL_ADD"),

@@ -4,6 +4,8 @@ use config::BrokerConfig;
 
 /// A higher limit, as some container runtimes set, is treated as this one.
 const TOTAL_MAX: u64 = 1 << 24;
+/// The kernel's table gets room for this many at the start, which takes 1 MiB.
+const RESERVED_MAX: u32 = 1 << 17;
 /// For the standard streams, listening sockets, directory locks and the like.
 const PROCESS_DESCRIPTORS: u32 = 64;
 /// A node cannot start with fewer of them.
@@ -40,6 +42,8 @@ impl Descriptors {
                  with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit"
             ));
         }
+        // Without it, the table grows on demand.
+        let _ = uring::reserve_descriptors(total.min(RESERVED_MAX));
         Ok(Self::divide(total, data_shards as u32, config.roles.broker))
     }
 

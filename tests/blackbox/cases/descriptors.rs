@@ -81,3 +81,16 @@ fn at_63_shards_a_client_listener_waits_at_its_share_and_logs_still_roll() {
         connection::open(port).is_ok_and(|mut client| ping(&mut client).is_ok())
     });
 }
+
+#[test]
+fn the_table_of_descriptors_need_not_grow_under_load() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut broker = Broker::prepare(&[]);
+    broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
+    broker.wrap(&["prlimit", "--nofile=4096"]);
+    broker.start_and_wait();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
+    assert!(status.contains("FDSize:\t4096\n"), "{status}");
+}
