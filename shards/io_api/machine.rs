@@ -77,4 +77,10 @@ pub trait Machine {
     fn held(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }
+
+    /// How many different partitions the machine has visited since the last call. Only builds with
+    /// debug assertions count them.
+    fn take_visits(&self) -> usize {
+        0
+    }
 }

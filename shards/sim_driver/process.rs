@@ -69,6 +69,8 @@ pub(crate) struct Shard<M> {
     /// Incremented by each `WakeAt`, which cancels the previous timer.
     pub(crate) timer_generation: u64,
     pub(crate) stopped: bool,
+    /// The most partitions that one turn has visited.
+    pub(crate) widest_turn: usize,
     pub(crate) report: Option<Report>,
 }
 
@@ -105,6 +107,7 @@ impl<M> Process<M> {
             wake_at: Instant::FAR_FUTURE,
             timer_generation: 0,
             stopped: false,
+            widest_turn: 0,
             report: None,
         };
         Self {

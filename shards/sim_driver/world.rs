@@ -305,6 +305,13 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.delay_connection(self.now + duration);
     }
 
+    /// The most partitions that a shard of a running node has visited in one turn, since the last
+    /// call.
+    pub fn take_widest_turn(&mut self, node: NodeId) -> usize {
+        let shards = self.process(node).shards.iter_mut();
+        shards.map(|shard| std::mem::take(&mut shard.widest_turn)).max().unwrap_or(0)
+    }
+
     /// The gauges of [`io_api::Machine::held`] that are not zero, for each machine of a node.
     pub fn held(&self, node: NodeId) -> Vec<(ShardId, &'static str, u64)> {
         let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
@@ -614,6 +621,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         for shard in stepped {
             let state = self.process(node).shard(shard);
             state.machine.end_of_turn(now, &mut state.effects);
+            state.widest_turn = state.widest_turn.max(state.machine.take_visits());
             effects.extend(state.effects.drain().map(|effect| (shard, effect)));
         }
         self.perform_all(node, effects);

@@ -170,4 +170,8 @@ impl Machine for Shard {
     fn held(&self) -> Vec<(&'static str, u64)> {
         self.router.held()
     }
+
+    fn take_visits(&self) -> usize {
+        self.router.replicas.take_visits()
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use base::{Offset, SortedMap, TopicId, TopicPartition};
+use bytes::Bytes;
 use io_api::{
     DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind,
     ListedSizes, Tunable, Tuning,
@@ -15,6 +16,7 @@ use crate::checkpoint_format;
 use crate::journal::{Replay, ReplayStep, is_journal_name};
 use crate::names::{self, DirectoryName, parse_directory_name};
 use crate::set_aside::SetAsideFile;
+use crate::summary::{self, LogSummary, SummaryStep, SummaryWriter};
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
@@ -61,10 +63,12 @@ pub struct DirectoryStep(Step);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Open,
-    /// The read of the topic id of the log with this index. Future replicas follow the logs.
+    /// The read of the topic id of the log with this index, or the listing that confirms its
+    /// summary. Future replicas follow the logs.
     TopicId(usize),
     Checkpoint(CheckpointKind),
     CleanShutdown,
+    Summaries(SummaryStep),
     SyncDeleted,
     RemoveDeleted,
     Prepare,
@@ -115,6 +119,8 @@ pub struct FoundDirectory {
     pub first_dirty: SortedMap<TopicPartition, Offset>,
     /// The logs, each with the topic that its `partition.metadata` names, if it can be read.
     pub logs: Vec<(TopicPartition, Option<TopicId>)>,
+    /// The summaries of the logs that are unchanged since a clean shutdown.
+    pub summaries: SortedMap<TopicPartition, Bytes>,
     /// The future replicas.
     pub futures: Vec<FoundFuture>,
     /// The files with truncated committed records.
@@ -192,6 +198,7 @@ struct FutureSearch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
     Listing,
+    Summaries,
     TopicIds { started: usize, in_flight: usize },
     CleanShutdown,
     Checkpoint(CheckpointKind),
@@ -203,6 +210,7 @@ struct Closing {
     /// The effects of [`Step::DropJournals`] in flight.
     dropping: usize,
     marker: Option<AtomicFile>,
+    summaries: SummaryWriter,
     is_over: bool,
 }
 
@@ -259,6 +267,11 @@ impl Directory {
             Step::TopicId(index) => self.on_topic_id(index, outcome, out),
             Step::Checkpoint(kind) => self.on_checkpoint(kind, outcome, out, events),
             Step::CleanShutdown => self.on_marker(outcome, out, events),
+            Step::Summaries(step) => {
+                let closing = self.closing.as_mut().expect("the directory is being closed");
+                closing.summaries.on_file(step, &outcome);
+                return self.write_summaries(out, events);
+            }
             Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
             Step::RemoveDeleted => outcome.done().or_else(keep_on_full_disk),
             Step::Prepare => {
@@ -295,13 +308,15 @@ impl Directory {
     }
 
     /// Removes the journals, and writes the clean shutdown marker after the checkpoints in flight.
-    /// All logs must be closed.
-    pub fn close(&mut self, broker_epoch: i64, out: &mut Out) {
+    /// The logs' [summaries](crate::Log::summary) follow. All logs must be closed.
+    pub fn close(&mut self, broker_epoch: i64, logs: Vec<(TopicPartition, Bytes)>, out: &mut Out) {
         assert!(
             self.replay.is_none() || self.has_failed,
             "a clean shutdown marker would void the journals that await their replay"
         );
-        self.closing = Some(Closing { broker_epoch, dropping: 1, marker: None, is_over: false });
+        let (marker, summaries) = (None, SummaryWriter::new(logs));
+        self.closing =
+            Some(Closing { broker_epoch, dropping: 1, marker, summaries, is_over: false });
         let (token, directory) = (DirectoryStep(Step::DropJournals), self.path.clone());
         out.push(FileEffect::List { token, directory });
     }
@@ -386,7 +401,16 @@ impl Directory {
         let outcome = ExpectedRead::check(self.expected.take(), outcome);
         let next = match reading {
             Reading::Listing => {
-                self.on_listing(outcome)?;
+                let entries = outcome.listed()?;
+                let has = |name| entries.iter().any(|it| it.name == name && !it.is_directory);
+                let (has_summaries, is_clean) = (has(summary::FILE_NAME), has(CLEAN_SHUTDOWN));
+                self.on_listing(entries);
+                self.read_summaries(has_summaries, is_clean, out);
+                return Ok(());
+            }
+            Reading::Summaries => {
+                let summaries = outcome.read().ok().and_then(|it| summary::parse_file(&it));
+                self.found.summaries = summaries.unwrap_or_default();
                 self.read_topic_ids(0, 0, out);
                 return Ok(());
             }
@@ -414,6 +438,24 @@ impl Directory {
         Ok(())
     }
 
+    /// The preparation removes the file, which only takes space once the logs are open.
+    fn read_summaries(&mut self, exists: bool, is_clean: bool, out: &mut Out) {
+        let path = self.path.join(summary::FILE_NAME);
+        if exists && is_clean && self.replay.is_none() {
+            let (token, file) = (DirectoryStep(Step::Open), FileRef::new(path.clone()));
+            out.push(FileEffect::Read { token, file, position: 0, length: summary::BYTES_MAX });
+            self.reading = Some(Reading::Summaries);
+        } else {
+            self.read_topic_ids(0, 0, out);
+        }
+        let token = DirectoryStep(Step::Prepare);
+        self.preparing.extend(exists.then(|| FileEffect::Remove {
+            token,
+            path,
+            files: Vec::new(),
+        }));
+    }
+
     fn on_topic_id(
         &mut self,
         index: usize,
@@ -423,8 +465,19 @@ impl Directory {
         let Some(Reading::TopicIds { started, in_flight }) = self.reading else {
             unreachable!("the topic ids are being read");
         };
-        let text = found_text(outcome)?;
-        let topic_id = text.and_then(|it| checkpoint_format::parse_partition_metadata(&it).ok());
+        let topic_id = if let FileOutcome::Listed(entries) = outcome {
+            let (log, summaries) = (&self.found.logs[index].0, &mut self.found.summaries);
+            let Some(it) = entries.ok().and_then(|it| LogSummary::parse(summaries.get(log)?, &it))
+            else {
+                summaries.remove(log);
+                self.read_topic_id(index, out);
+                return Ok(());
+            };
+            Some(it.topic_id)
+        } else {
+            found_text(outcome)?
+                .and_then(|it| checkpoint_format::parse_partition_metadata(&it).ok())
+        };
         match index.checked_sub(self.found.logs.len()) {
             None => self.found.logs[index].1 = topic_id,
             Some(index) => self.found.futures[index].topic_id = topic_id,
@@ -438,14 +491,7 @@ impl Directory {
         let FoundDirectory { logs, futures, .. } = &self.found;
         let reads_max = TOPIC_ID_READS_MAX.count(self.tuning);
         let end = (logs.len() + futures.len()).min(started + reads_max - in_flight);
-        for index in started..end {
-            let name = match index.checked_sub(logs.len()) {
-                None => logs[index].0.to_string(),
-                Some(index) => futures[index].name.clone(),
-            };
-            let name = format!("{name}/{}", names::PARTITION_METADATA);
-            self.read_file(Step::TopicId(index), &name, out);
-        }
+        (started..end).for_each(|index| self.read_topic_id(index, out));
         self.reading = Some(match in_flight + end - started {
             0 => {
                 self.read_listed(CLEAN_SHUTDOWN, out);
@@ -453,6 +499,20 @@ impl Directory {
             }
             in_flight => Reading::TopicIds { started: end, in_flight },
         });
+    }
+
+    fn read_topic_id(&self, index: usize, out: &mut Out) {
+        let FoundDirectory { logs, futures, summaries, .. } = &self.found;
+        let name = match logs.get(index) {
+            Some((log, _)) if summaries.contains_key(log) => {
+                let token = DirectoryStep(Step::TopicId(index));
+                return out
+                    .push(FileEffect::List { token, directory: self.path.join(log.to_string()) });
+            }
+            Some((log, _)) => log.to_string(),
+            None => futures[index - logs.len()].name.clone(),
+        };
+        self.read_file(Step::TopicId(index), &format!("{name}/{}", names::PARTITION_METADATA), out);
     }
 
     fn read_listed(&mut self, name: &str, out: &mut Out) {
@@ -465,8 +525,7 @@ impl Directory {
         out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
     }
 
-    fn on_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
-        let entries = outcome.listed()?;
+    fn on_listing(&mut self, entries: Vec<DirectoryEntry>) {
         self.sizes = ListedSizes::new(&self.path, &entries);
         self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
         let journals = self.journals_to_replay(&entries);
@@ -495,7 +554,6 @@ impl Directory {
         if !journals.is_empty() {
             self.replay = Some(Replay::new(journals, self.sizes.clone(), logs, self.tuning));
         }
-        Ok(())
     }
 
     /// A node removes its journals before it writes the clean shutdown marker, and the marker
@@ -675,12 +733,19 @@ impl Directory {
             Ok(true) => {}
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
                 tracing::warn!(%cause, "cannot write the clean shutdown marker: disk full");
+                closing.summaries = SummaryWriter::new(Vec::new());
             }
             Err(cause) => return Err(cause),
         }
-        closing.is_over = true;
-        events.push(DirectoryEvent::Closed);
+        self.write_summaries(out, events);
         Ok(())
+    }
+
+    fn write_summaries(&mut self, out: &mut Out, events: &mut Vec<DirectoryEvent>) {
+        let closing = self.closing.as_mut().expect("the directory is being closed");
+        let issue = |it: FileEffect<_>| out.push(it.map(|it| DirectoryStep(Step::Summaries(it))));
+        closing.is_over = closing.summaries.advance(&self.path, issue);
+        events.extend(closing.is_over.then_some(DirectoryEvent::Closed));
     }
 }
 
@@ -886,7 +951,7 @@ mod tests {
             let text = checkpoint_format::format_offsets(&[(partition("t"), Offset(offset))]);
             bench.directory.write_checkpoint(kind, text, &mut bench.out);
         }
-        bench.directory.close(7, &mut bench.out);
+        bench.directory.close(7, Vec::new(), &mut bench.out);
         bench.run();
         assert_eq!(bench.content("recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n");
         assert_eq!(bench.content(".kafka_cleanshutdown"), "{\"version\":0,\"brokerEpoch\":7}");

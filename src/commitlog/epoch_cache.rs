@@ -13,17 +13,20 @@ use std::ops::Deref;
 use std::path::Path;
 
 use base::{LeaderEpoch, Offset};
+use bytes::Bytes;
 use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::atomic_file::AtomicFile;
 use crate::epochs::Epochs;
+use crate::names;
 use crate::step::{LogEffects, LogStep, Step};
-use crate::{checkpoint_format, names};
 
 /// Dereferences to the epochs, which change only through the cache.
 #[derive(Debug, Default)]
 pub(crate) struct EpochCache {
     epochs: Epochs,
+    /// The text that was last read or written.
+    text: Bytes,
     /// Whether the epochs have changed since the last write started.
     is_dirty: bool,
     /// The start of the first epoch added since then.
@@ -54,6 +57,16 @@ enum Fallback {
 impl EpochCache {
     pub(crate) fn load(&mut self, stored: Epochs) {
         self.epochs = stored;
+    }
+
+    /// Takes what a recovery has left in the file.
+    pub(crate) fn set_text(&mut self, text: Bytes) {
+        self.text = text;
+    }
+
+    /// The content of the file, if [`Self::is_persisted`].
+    pub(crate) fn stored(&self) -> Bytes {
+        self.text.clone()
     }
 
     /// After a truncation, memory is newer than the file. The log may end below the requested
@@ -163,8 +176,8 @@ impl EpochCache {
 
     pub(crate) fn write(&mut self, directory: &Path, out: &mut LogEffects) {
         let path = directory.join(names::LEADER_EPOCH_CHECKPOINT);
-        let content = checkpoint_format::format_epochs(self.epochs.entries());
-        self.in_flight = Some(AtomicFile::replace(path, content, LogStep(Step::Epochs), out));
+        self.text = self.epochs.format();
+        self.in_flight = Some(AtomicFile::replace(path, self.stored(), LogStep(Step::Epochs), out));
         (self.is_dirty, self.in_flight_from) = (false, self.dirty_from.take());
         self.fallback = Fallback::Unneeded;
     }

@@ -3,6 +3,9 @@
 use std::ops::Range;
 
 use base::{LeaderEpoch, Offset};
+use bytes::Bytes;
+
+use crate::checkpoint_format;
 
 /// The offsets of consecutive batches with the same epoch. Legacy batches have none.
 pub(crate) type Runs = Vec<(LeaderEpoch, Range<Offset>)>;
@@ -21,6 +24,11 @@ impl Epochs {
             epochs.assign(epoch, start);
         }
         epochs
+    }
+
+    /// The content of `leader-epoch-checkpoint`.
+    pub(crate) fn format(&self) -> Bytes {
+        checkpoint_format::format_epochs(self.entries()).into_bytes().into_boxed_slice().into()
     }
 
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {

@@ -47,6 +47,7 @@ mod segment_checkpoint;
 mod segments;
 mod set_aside;
 mod step;
+mod summary;
 mod syncer;
 mod tail;
 #[cfg(test)]
@@ -92,4 +93,5 @@ pub use segment_check::{CheckReason, SegmentCheck};
 pub use segment_checkpoint::{BadCheckpoint, CheckpointName, SegmentCheckpoint};
 pub use set_aside::{SetAsideFile, SetAsideFiles};
 pub use step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Ticket};
+pub use summary::LogSummary;
 pub use syncer::{PendingEntry, SyncNeed};

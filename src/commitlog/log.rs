@@ -18,6 +18,7 @@ mod read;
 mod repair;
 mod set_aside;
 mod steady;
+mod summary;
 mod tiering;
 
 use base::{ExpiryGuard, Instant, LeaderEpoch, Now, Offset, TopicId, TopicPartition};

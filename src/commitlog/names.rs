@@ -37,7 +37,11 @@ const OFFSET_DIGITS: usize = 20;
 const NAME_BYTES_MAX: usize = 255;
 
 pub(crate) fn segment_file(directory: &Path, base: Offset, extension: &str) -> PathBuf {
-    directory.join(format!("{:020}{extension}", base.0))
+    directory.join(segment_name(base, extension))
+}
+
+pub(crate) fn segment_name(base: Offset, extension: &str) -> String {
+    format!("{:020}{extension}", base.0)
 }
 
 /// Splits the name of a segment's file into its base offset and extension.

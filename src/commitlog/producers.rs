@@ -386,11 +386,22 @@ impl Producers {
 
     /// The snapshot of a log that closes. It also has the batches that producers may still retry.
     pub(crate) fn final_snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
+        self.snapshot_with(offset, self.earlier_batches())
+    }
+
+    /// Its content, even if no snapshot is due. `None` if the producers alone exceed `bytes_max`.
+    pub(crate) fn format_final_snapshot(&self, bytes_max: usize) -> Option<Bytes> {
+        let format =
+            || snapshot::format_with_batches(self.states().collect(), &self.earlier_batches());
+        (self.count() * snapshot::ENTRY_BYTES <= bytes_max).then(format)
+    }
+
+    fn earlier_batches(&self) -> Vec<ProducerState> {
         let known = self.cached_batches().chain(self.inherited.states());
         let mut earlier = Vec::from_iter(known.take(INHERITED_MAX));
         earlier.sort_unstable_by_key(|batch| batch.last_offset);
         earlier.dedup();
-        self.snapshot_with(offset, earlier)
+        earlier
     }
 
     fn snapshot_with(&mut self, offset: Offset, earlier: Vec<ProducerState>) -> Option<Snapshot> {

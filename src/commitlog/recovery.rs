@@ -20,6 +20,7 @@ mod producers;
 mod rebuild;
 mod remote;
 mod rewrite;
+mod summary;
 mod swap;
 mod walk;
 
@@ -61,6 +62,7 @@ use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
 use remote::RestartStage;
 use rewrite::RewriteStage;
+use summary::FoundSummary;
 use swap::{Swap, SwapProgress};
 use walk::Walk;
 
@@ -83,6 +85,8 @@ pub(crate) struct Recovered {
     /// The largest timestamp of the active segment's first batch.
     pub(crate) first_timestamp: Option<i64>,
     pub(crate) epochs: Epochs,
+    /// The content of their file, which can have further ones.
+    pub(crate) epochs_text: Bytes,
     pub(crate) producers: Producers,
     pub(crate) aborted: Aborted,
     pub(crate) log_start_offset: Offset,
@@ -134,10 +138,12 @@ pub(crate) struct Recovery {
     has_metadata: bool,
     has_epochs: bool,
     epochs: Epochs,
+    epochs_text: Bytes,
     epochs_changed: bool,
     flips: EpochFlips,
     rebuild: Rebuild,
     checkpoints: FoundCheckpoints,
+    summary: FoundSummary,
     segments: Vec<Segment>,
     last: Last,
     /// After a crash, the segments from this base offset on are recovered.
@@ -320,10 +326,12 @@ impl Recovery {
             has_metadata: false,
             has_epochs: false,
             epochs: Epochs::default(),
+            epochs_text: Bytes::new(),
             epochs_changed: false,
             flips: EpochFlips::default(),
             rebuild: Rebuild::default(),
             checkpoints: FoundCheckpoints::default(),
+            summary: FoundSummary::default(),
             segments: Vec::new(),
             last: Last::default(),
             recovers_from: Offset(0),
@@ -354,7 +362,7 @@ impl Recovery {
         }
         let before = out.len();
         let outcome = ExpectedRead::check(self.expected.take(), outcome);
-        let progress = self.advance(now, outcome, out);
+        let progress = self.advance_with_summary(now, outcome, out);
         for effect in &out[before..] {
             self.expected = self.sizes.observe(effect);
         }
@@ -453,6 +461,7 @@ impl Recovery {
         out: &mut Out,
     ) -> IoResult<Progress> {
         self.sizes = ListedSizes::new(&self.params.directory, entries);
+        self.summary.on_listing(entries);
         if let Some(mut swap) = Swap::found(&self.params.directory, entries) {
             self.note(Case::CompactionInterrupted, format_args!("{swap}"));
             swap.begin(out);
@@ -622,8 +631,9 @@ impl Recovery {
         let entry = index.offsets().last();
         let begin = entry.map_or(0, |entry| u64::from(entry.position));
         let scanner = Scanner::headers(begin, files.log_bytes, self.params.config.tuning);
-        let walk = self.walk(files, scanner, index, false);
-        if begin == 0 {
+        let mut walk = self.walk(files, scanner, index, false);
+        walk.first_timestamp = self.summary.get().and_then(|it| it.first_timestamp);
+        if begin == 0 || walk.first_timestamp.is_some() {
             return self.continue_walk(now, walk, out);
         }
         let length = records::HEADER_BYTES as u32;

@@ -18,6 +18,7 @@ mod segment_checkpoints;
 mod set_aside;
 mod short_reads;
 mod slices;
+mod summary;
 mod tiering;
 mod truncation;
 

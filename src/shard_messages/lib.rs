@@ -31,8 +31,8 @@ pub use connections::ConnectionNotice;
 pub use health::{DirectoryWaits, HealthCheck, ShardHealth};
 pub use listener::ListenerSetup;
 pub use message::{
-    CheckpointReport, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog, GroupSpares,
-    LogDirectory, LogPosition, Message, Progress, Published, Reply, Request,
+    CheckpointReport, ClosedLogs, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog,
+    GroupSpares, LogDirectory, LogPosition, Message, Progress, Published, Reply, Request,
 };
 pub use metadata::Endpoint;
 pub use partition::*;

@@ -4,8 +4,10 @@ use std::any::Any;
 use std::sync::Arc;
 
 use base::{
-    LeaderEpoch, LogLevels, Map, NodeId, Offset, SortedSet, Spares, Token, TopicId, TopicPartition,
+    LeaderEpoch, LogLevels, Map, NodeId, Offset, SortedMap, SortedSet, Spares, Token, TopicId,
+    TopicPartition,
 };
+use bytes::Bytes;
 use group::{CommitSpares, GroupEnvelope, GroupReply};
 use io_api::SocketId;
 use metadata::Image;
@@ -310,6 +312,8 @@ pub struct LogDirectory {
     pub clean_shutdown: Option<i64>,
     /// Its logs.
     pub logs: Map<TopicPartition, FoundLog>,
+    /// What the logs that are unchanged since a clean shutdown have left for this start.
+    pub summaries: Arc<SortedMap<TopicPartition, Bytes>>,
     /// Its future logs.
     pub futures: Vec<FoundFuture>,
     /// The checkpointed recovery points of logs that are missing.
@@ -324,6 +328,7 @@ impl LogDirectory {
             space: self.space,
             clean_shutdown: self.clean_shutdown,
             logs: Map::default(),
+            summaries: Arc::default(),
             futures: Vec::new(),
             missing: Map::default(),
         }
@@ -373,10 +378,19 @@ pub struct CheckpointReport {
     pub is_periodic: bool,
     /// Whether the shard has closed its logs.
     pub is_final: bool,
-    /// The indexes of the directories with a log that was not closed cleanly.
-    pub unclean_directories: Vec<u16>,
+    /// The result of that.
+    pub closed: Option<Box<ClosedLogs>>,
     /// By directory index: how many of the logs found at startup the shard has opened.
     pub opened_logs: Vec<(u16, usize)>,
+}
+
+/// How a shard has closed its logs. Directories are given by index.
+#[derive(Debug, Default)]
+pub struct ClosedLogs {
+    /// The directories with a log that was not closed cleanly.
+    pub unclean_directories: Vec<u16>,
+    /// What the other logs leave for the next start, with their directories.
+    pub summaries: Vec<(u16, TopicPartition, Bytes)>,
 }
 
 /// A log's entries in the checkpoints of its directory.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Random, TopicPartition, Uuid};
 use bytes::Bytes;
 use commitlog::{
-    MetaProperties, SegmentCheckpoint, format_clean_shutdown, format_offsets, parse_clean_shutdown,
-    parse_offsets,
+    LogSummary, MetaProperties, SegmentCheckpoint, format_clean_shutdown, format_offsets,
+    parse_clean_shutdown, parse_offsets,
 };
 use raft::snapshot::Snapshot;
 use raft::{ElectionState, ReplicaKey};
@@ -18,12 +18,13 @@ use crate::mutate;
 /// # Panics
 /// If the parsed content does not round-trip.
 pub fn fuzz_small_file(random: &mut Random) -> bool {
-    match random.below(6) {
+    match random.below(7) {
         0 => offsets(random),
         1 => clean_shutdown(random),
         2 => meta_properties(random),
         3 => quorum_state(random),
         4 => segment_checkpoint(random),
+        5 => log_summary(random),
         _ => snapshot(random),
     }
 }
@@ -69,6 +70,16 @@ fn segment_checkpoint(random: &mut Random) -> bool {
     assert!(parses(&body) && !parses(&body[..body.len() - 1]), "the documented format");
     mutate(random, &mut body);
     parses(&body)
+}
+
+/// The fields are those of `data_format.md`, for a directory without entries.
+fn log_summary(random: &mut Random) -> bool {
+    let file_end = [&[0, 0, 0, 1][..], b"f", &[0; 8], &[0, 0, 0, 2], b"ab"].concat();
+    let mut bytes = [&[0; 4][..], &[7; 16], &[1], &[0; 8], &file_end].concat();
+    let parses = |bytes: &[u8]| LogSummary::parse(&Bytes::copy_from_slice(bytes), &[]).is_some();
+    assert!(parses(&bytes) && !parses(&bytes[..bytes.len() - 1]), "the documented format");
+    mutate(random, &mut bytes);
+    parses(&bytes)
 }
 
 fn clean_shutdown(random: &mut Random) -> bool {

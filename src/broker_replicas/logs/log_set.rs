@@ -6,15 +6,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{
-    Duration, Instant, Map, Now, Offset, RecentMap, Slab, SortedMap, SortedSet, Timers, Token,
+    Duration, Instant, Map, Now, Offset, RecentMap, SortedMap, SortedSet, Timers, Token,
     TopicPartition,
 };
+use bytes::Bytes;
 use commitlog::{CopyKind, CopyRoom, CopySpace, WriteQueues};
 use commitlog::{Log, LogConfig, LogEffects, LogEvent, LogParams, LogState, LogStep};
 use io_api::{FileEffect, FileOutcome, IoRates, IoSample, Tunable, Tuning};
 use shard_messages::{DiskSpace, PartitionKey};
 
 use super::config::PartitionConfig;
+use super::log_slab::LogSlab;
 use super::managed_log::{ManagedLog, StoredLog};
 use super::scheduler::{DirtyBudget, Scheduler};
 use crate::context::Context;
@@ -45,6 +47,8 @@ pub struct NewLog {
     pub path: PathBuf,
     pub config: Arc<PartitionConfig>,
     pub stored: StoredLog,
+    /// See [`Log::use_summary`].
+    pub summary: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +64,7 @@ enum Timer {
 /// All logs of a shard. A partition's token stays the same when its log moves.
 #[derive(Debug)]
 pub struct LogSet {
-    /// Boxed, or growing the slab would copy megabytes in one turn.
-    logs: Slab<Box<ManagedLog>>,
+    logs: LogSlab,
     /// Excludes future replicas and deleted logs.
     current: RecentMap<PartitionKey, Token>,
 
@@ -126,7 +129,7 @@ impl LogSet {
             damages: 0,
             reportable: SortedSet::new(),
             lost_offsets: 0,
-            logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
+            logs: LogSlab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: RecentMap::default(),
 
             loading: SortedSet::new(),
@@ -150,7 +153,7 @@ impl LogSet {
 
     /// Starts to open or create the current log of a partition.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
-        let NewLog { key, name, directory, path, config, stored } = new;
+        let NewLog { key, name, directory, path, config, stored, summary } = new;
         let params = LogParams {
             directory: path,
             config: self.log_config(&config, &name),
@@ -160,11 +163,12 @@ impl LogSet {
         };
         let mut effects = LogEffects::new();
         let token = self.insert(cx, |_| {
-            let log = match stored {
+            let mut log = match stored {
                 StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, &mut effects),
                 StoredLog::Absent => Log::create(params, &mut effects),
                 StoredLog::Offline => Log::offline(params),
             };
+            summary.into_iter().for_each(|it| log.use_summary(it));
             ManagedLog::new(log, key, directory, config, stored)
         });
         match stored {
@@ -223,7 +227,7 @@ impl LogSet {
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
-        self.logs.get(token).map(Box::as_ref)
+        self.logs.get(token)
     }
 
     #[inline(always)]
@@ -238,7 +242,12 @@ impl LogSet {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &ManagedLog)> {
-        self.logs.iter().map(|(token, log)| (token, &**log))
+        self.logs.iter()
+    }
+
+    /// The number of logs that were visited since the last call.
+    pub(crate) fn take_visits(&self) -> usize {
+        self.logs.visits.take()
     }
 
     /// The number of places for logs, used or not. A scan that spans turns continues by these.
@@ -247,7 +256,7 @@ impl LogSet {
     }
 
     pub(super) fn at(&self, slot: usize) -> Option<(Token, &ManagedLog)> {
-        self.logs.at(slot).map(|(token, log)| (token, &**log))
+        self.logs.at(slot)
     }
 
     pub(super) fn current(&self) -> impl Iterator<Item = Token> {
@@ -321,7 +330,7 @@ impl LogSet {
         if log.is_opening_existing() {
             *self.opened_existing.entry(log.directory()).or_default() += 1;
         }
-        let token = self.logs.must_insert(Box::new(log), "logs are bounded");
+        let token = self.logs.insert(Box::new(log));
         submit(cx, token, &mut self.new_effects);
         token
     }
@@ -358,7 +367,7 @@ impl LogSet {
     pub(super) fn adopt(&mut self, mut log: Box<ManagedLog>) -> Token {
         let (directory, sync_at) = (log.directory(), log.sync_at());
         log.set_space(self.space(directory));
-        let token = self.logs.must_insert(log, "logs are bounded");
+        let token = self.logs.insert(log);
         assert!(self.make_current(token), "a partition has one owner");
         if let Some(at) = sync_at {
             self.timers.set(at, Timer::Flush(token));
@@ -382,7 +391,7 @@ impl LogSet {
             log.maintain(now, effects);
         });
         old.delete_renamed(cx.now);
-        let old = self.logs.must_insert(old, "its slot was just freed");
+        let old = self.logs.insert(old);
         self.set_timer(old);
         self.set_timer(source);
     }

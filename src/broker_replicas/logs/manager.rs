@@ -15,7 +15,7 @@ use config::SimpleSettings;
 use io_api::{FileOutcome, IoError};
 use protocol::ErrorCode;
 use replication_rules::OutOfRangeAction;
-use shard_messages::{DiskSpace, LogPosition, LogSize, PartitionKey};
+use shard_messages::{ClosedLogs, DiskSpace, LogPosition, LogSize, PartitionKey};
 use telemetry::{CompactionBacklog, DiskWork};
 
 use super::cleaner::Cleaner;
@@ -495,6 +495,15 @@ impl LogManager {
         });
         all.extend(unclosed.map(|(_, log)| log.directory()));
         all.into_iter().collect()
+    }
+
+    /// For the final checkpoint.
+    pub fn closed_logs(&self) -> ClosedLogs {
+        let logs = self.logs.current().map(|token| &self.logs[token]);
+        let summary =
+            |it: &ManagedLog| Some((it.directory(), it.partition().clone(), it.summary()?));
+        let summaries = logs.filter_map(summary).collect();
+        ClosedLogs { unclean_directories: self.unclosed_directories(), summaries }
     }
 
     /// For each log directory, how many of the logs found at startup this shard has opened.

@@ -76,10 +76,6 @@ impl<T> LogTable<T> {
         let entries = self.0.iter_mut().take(slots.end).skip(slots.start);
         entries.flatten().map(|Entry(token, value)| (*token, value))
     }
-
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.0.iter_mut().flatten().map(|it| &mut it.1)
-    }
 }
 
 #[cfg(test)]

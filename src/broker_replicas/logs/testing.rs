@@ -365,6 +365,7 @@ pub fn new_log(index: i32, config: PartitionConfig) -> NewLog {
         path: format!("/0/t-{index}").into(),
         config: Arc::new(config),
         stored: StoredLog::Absent,
+        summary: None,
     }
 }
 

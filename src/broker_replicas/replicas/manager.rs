@@ -276,6 +276,11 @@ impl ReplicaManager {
         Instant::earliest(timers)
     }
 
+    /// See [`io_api::Machine::take_visits`].
+    pub fn take_visits(&self) -> usize {
+        self.logs().take_visits().max(self.partitions.visits.take())
+    }
+
     pub fn parked_requests(&self) -> usize {
         self.produces.len()
             + self.operations.parked()

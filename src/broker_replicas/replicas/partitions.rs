@@ -8,13 +8,14 @@ use shard_messages::PartitionKey;
 
 use super::guards::Guards;
 use super::partition::Partition;
-use crate::logs::{LogSet, LogTable};
+use crate::logs::{LogSet, LogTable, Visits};
 
 /// One [`Partition`] for each current log, and the verification guards of them all.
 #[derive(Debug, Default)]
 pub(super) struct Partitions {
     table: LogTable<Partition>,
     guards: Guards,
+    pub(super) visits: Visits,
 }
 
 impl Partitions {
@@ -27,15 +28,16 @@ impl Partitions {
     }
 
     pub(super) fn get(&self, token: Token) -> Option<&Partition> {
+        self.visits.note(token);
         self.table.get(token)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Token, &Partition)> {
-        self.table.iter()
+        self.table.iter().inspect(|(token, _)| self.visits.note(*token))
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.table.values_mut()
+        self.slice_mut(0..self.slots()).map(|(_, partition)| partition)
     }
 
     pub(super) fn slots(&self) -> usize {
@@ -43,14 +45,14 @@ impl Partitions {
     }
 
     pub(super) fn slice(&self, slots: Range<usize>) -> impl Iterator<Item = (Token, &Partition)> {
-        self.table.slice(slots)
+        self.table.slice(slots).inspect(|(token, _)| self.visits.note(*token))
     }
 
     pub(super) fn slice_mut(
         &mut self,
         slots: Range<usize>,
     ) -> impl Iterator<Item = (Token, &mut Partition)> {
-        self.table.slice_mut(slots)
+        self.table.slice_mut(slots).inspect(|(token, _)| self.visits.note(*token))
     }
 
     pub(super) fn guards(&self) -> &Guards {
@@ -81,13 +83,14 @@ impl Index<Token> for Partitions {
 
     #[inline]
     fn index(&self, token: Token) -> &Partition {
-        self.table.get(token).expect("a current log has a partition")
+        self.get(token).expect("a current log has a partition")
     }
 }
 
 impl IndexMut<Token> for Partitions {
     #[inline]
     fn index_mut(&mut self, token: Token) -> &mut Partition {
+        self.visits.note(token);
         self.table.get_mut(token).expect("a current log has a partition")
     }
 }

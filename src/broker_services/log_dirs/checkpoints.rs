@@ -7,8 +7,9 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet};
+use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
 use broker_replicas::mail::Requester;
+use bytes::Bytes;
 use shard_messages::CheckpointReport;
 
 use super::ledger::{File, Ledger};
@@ -51,6 +52,7 @@ pub(super) struct CheckpointRounds {
     unclean: SortedSet<u16>,
     /// By directory: the logs that needed recovery at startup and that no closed shard has opened.
     unrecovered: SortedMap<u16, usize>,
+    summaries: SortedMap<u16, Vec<(TopicPartition, Bytes)>>,
 }
 
 impl CheckpointRounds {
@@ -98,7 +100,11 @@ impl CheckpointRounds {
         });
         // Earlier requests may be waiting for a shard's first report.
         let is_due = !report.is_periodic || is_first || collected.is_some();
-        self.unclean.extend(report.unclean_directories);
+        let closed = report.closed.unwrap_or_default();
+        self.unclean.extend(closed.unclean_directories);
+        for (directory, log, summary) in closed.summaries {
+            self.summaries.entry(directory).or_default().push((log, summary));
+        }
         for (directory, opened) in report.opened_logs.into_iter().filter(|_| report.is_final) {
             let left = self.unrecovered.entry(directory).or_default();
             *left = left.saturating_sub(opened);
@@ -129,6 +135,11 @@ impl CheckpointRounds {
         self.is_final()
             && !self.unclean.contains(&directory)
             && self.unrecovered.get(&directory).is_none_or(|logs| *logs == 0)
+    }
+
+    /// The summaries of a directory's closed logs.
+    pub(super) fn take_summaries(&mut self, directory: u16) -> Vec<(TopicPartition, Bytes)> {
+        self.summaries.remove(&directory).unwrap_or_default()
     }
 
     /// Starts a round if one is due. It takes over one whose files are still being formatted.
@@ -228,7 +239,7 @@ mod tests {
             is_awaited: false,
             is_periodic: false,
             is_final,
-            unclean_directories: Vec::new(),
+            closed: None,
             opened_logs: Vec::new(),
         }
     }
@@ -351,7 +362,9 @@ mod tests {
     #[test]
     fn a_clean_shutdown_needs_every_log_of_the_directory() {
         let mut rounds = CheckpointRounds::new(2);
-        let unclean = CheckpointReport { unclean_directories: vec![1], ..report(0, true) };
+        let closed =
+            shard_messages::ClosedLogs { unclean_directories: vec![1], ..Default::default() };
+        let unclean = CheckpointReport { closed: Some(closed.into()), ..report(0, true) };
         rounds.on_report(from(0), unclean);
         assert!(!rounds.is_cleanly_closed(0));
         rounds.on_report(from(1), report(0, true));

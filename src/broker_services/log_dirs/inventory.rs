@@ -1,5 +1,7 @@
 //! Joins the listing of a log directory with its checkpoints.
 
+use std::sync::Arc;
+
 use base::{Map, Offset, SortedMap, TopicId, TopicPartition};
 use broker_replicas::topics::METADATA_TOPIC;
 use commitlog::FoundDirectory;
@@ -25,6 +27,7 @@ pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
         clean_shutdown: found.clean_shutdown.then(|| found.broker_epoch.unwrap_or(-1)),
         missing: missing.map(|(name, offset)| (name.clone(), *offset)).collect(),
         logs,
+        summaries: Arc::new(found.summaries.clone()),
         futures: futures.collect(),
     }
 }

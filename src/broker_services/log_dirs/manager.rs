@@ -296,7 +296,9 @@ impl LogDirManager {
     }
 
     fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
-        self.first_view.take_if(|_| self.rounds.has_all_reports());
+        if self.first_view.take_if(|_| self.rounds.has_all_reports()).is_some() {
+            self.found.iter_mut().for_each(|it| it.summaries = Arc::default());
+        }
         while self.is_idle() || self.rounds.is_formatting() {
             let is_formatting = self.rounds.is_formatting();
             if !is_formatting {
@@ -325,7 +327,7 @@ impl LogDirManager {
                     directory.write_checkpoint(kind, text, out);
                 }
                 if self.rounds.is_cleanly_closed(index) {
-                    directory.close(self.broker_epoch, out);
+                    directory.close(self.broker_epoch, self.rounds.take_summaries(index), out);
                 }
             });
         }

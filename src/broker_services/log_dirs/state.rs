@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base::{Offset, SortedMap, SortedSet, TopicPartition, Uuid};
 use broker_replicas::logs::StoredLog;
 use broker_replicas::setup::{LogDirectorySetup, Setup};
+use bytes::Bytes;
 use commitlog::Checkpoints;
 use config::BrokerConfig;
 use shard_messages::{FoundLog, LogDirectory};
@@ -150,6 +151,11 @@ impl LogDirs {
             };
             self.online().min_by_key(cost).unwrap_or(0)
         })
+    }
+
+    /// What a log has left for this start.
+    pub fn summary(&self, directory: u16, name: &TopicPartition) -> Option<Bytes> {
+        self.found.get(usize::from(directory))?.summaries.get(name).cloned()
     }
 
     /// The future log of an interrupted move, if its directory is online.

@@ -166,7 +166,8 @@ impl Router {
         if stored == StoredLog::Offline {
             self.assignments.assign_if_unassigned(cx, key, directory);
         }
-        let log = NewLog { key, name, directory, path, config, stored };
+        let summary = self.log_dirs.summary(directory, &name);
+        let log = NewLog { key, name, directory, path, config, stored, summary };
         self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {
             let is_assigned = assigned == Some(future.directory_id);

@@ -123,7 +123,11 @@ impl Router {
                 self.replicas.logs().is_any_loading(),
             )
         {
-            self.report_positions(cx, ReplyReceiver::DeletionCheckpoint.id(0), false);
+            let waiter = ReplyReceiver::DeletionCheckpoint.id(0);
+            match self.position_scan.start(self.renamed_offset(), waiter) {
+                true => self.background.wake(),
+                false => self.report_positions(cx, waiter, false),
+            }
         }
     }
 
@@ -146,7 +150,7 @@ impl Router {
         let has_cleaned = !self.position_scan.is_running() && self.scheduler.take_has_cleaned();
         if self.lifecycle.is_active()
             && (is_for_all || has_cleaned || self.replicas.needs_high_watermarks())
-            && !self.position_scan.start(self.renamed_offset())
+            && !self.position_scan.start(self.renamed_offset(), Token::NONE)
         {
             let report = CheckpointReport { is_periodic: true, ..self.positions(false) };
             cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
@@ -155,12 +159,14 @@ impl Router {
 
     pub(super) fn continue_position_scan(&mut self, cx: &mut Context<'_>) {
         let logs = self.replicas.log_manager();
-        if let Some((settled, positions)) = self.position_scan.advance(logs, cx.setup.tuning)
+        if let Some(scan) = self.position_scan.advance(logs, cx.setup.tuning)
             && self.lifecycle.is_active()
         {
-            let report = self.report_of(Some(positions), false);
-            let report = CheckpointReport { settled, is_periodic: true, ..report };
-            cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
+            let (settled, is_awaited) = (scan.settled, scan.waiter != Token::NONE);
+            let report = self.report_of(Some(scan.positions), false);
+            let report =
+                CheckpointReport { settled, is_awaited, is_periodic: !is_awaited, ..report };
+            cx.request(Setup::PRIMARY, scan.waiter, Request::Checkpoints(report));
         }
     }
 
@@ -184,10 +190,7 @@ impl Router {
             is_awaited: false,
             is_periodic: false,
             is_final,
-            unclean_directories: match is_final {
-                true => self.replicas.log_manager().unclosed_directories(),
-                false => Vec::new(),
-            },
+            closed: is_final.then(|| Box::new(self.replicas.log_manager().closed_logs())),
             opened_logs: self.replicas.log_manager().opened_logs(),
         }
     }

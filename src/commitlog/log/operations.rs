@@ -125,6 +125,7 @@ impl Log {
     /// Gives each component its recovered state. Returns the event that reports it.
     fn load(&mut self, now: Now, recovered: Recovered, is_reload: bool) -> LogEvent {
         let Recovered { log_start_offset, end_offset, cases, .. } = recovered;
+        self.epochs.set_text(recovered.epochs_text);
         let flushed_end = if is_reload {
             // After a truncation, memory is newer than the files.
             self.epochs.reload(&recovered.epochs, end_offset);

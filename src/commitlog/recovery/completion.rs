@@ -5,7 +5,6 @@ use io_api::{FileEffect, IoResult};
 
 use super::{Last, Mode, Out, Progress, Recovered, Recovery, STEP, Stage};
 use crate::atomic_file::AtomicFile;
-use crate::checkpoint_format;
 use crate::config::Checkpoints;
 use crate::names;
 use crate::recovery_case::Case;
@@ -154,10 +153,14 @@ impl Recovery {
         if !self.epochs_changed {
             return self.done();
         }
-        let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
-        let content = checkpoint_format::format_epochs(self.epochs.entries());
-        self.stage = Stage::WritingEpochs(AtomicFile::replace(path, content, STEP, out));
+        self.stage = Stage::WritingEpochs(self.replace_epochs(out));
         Progress::Pending
+    }
+
+    pub(super) fn replace_epochs(&mut self, out: &mut Out) -> AtomicFile {
+        let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
+        self.epochs_text = self.epochs.format();
+        AtomicFile::replace(path, self.epochs_text.clone(), STEP, out)
     }
 
     pub(super) fn done(&mut self) -> Progress {
@@ -175,6 +178,7 @@ impl Recovery {
             index: std::mem::take(&mut self.last.index),
             first_timestamp: self.last.first_timestamp,
             epochs: std::mem::take(&mut self.epochs),
+            epochs_text: std::mem::take(&mut self.epochs_text),
             producers: std::mem::take(&mut self.rebuild.producers),
             aborted: std::mem::take(&mut self.rebuild.aborted),
             log_start_offset: self.found.log_start_offset,

@@ -38,7 +38,9 @@ pub(super) enum IndexStage {
 impl Recovery {
     /// Starts to load the indexes of a cleanly closed last segment.
     pub(super) fn load_indexes(&mut self, files: SegmentFiles, out: &mut Out) -> Progress {
-        let (all, count) = (files.entries(), END_ENTRIES.get(self.params.config.tuning));
+        // A summary has only the last entries.
+        let count = self.summary.get().map_or(END_ENTRIES.get(self.params.config.tuning), |_| 1);
+        let all = files.entries();
         let (offsets, times) = (all.offsets.saturating_sub(count), all.times.saturating_sub(count));
         self.read_offsets(files, EntryCounts { offsets, times }, out)
     }

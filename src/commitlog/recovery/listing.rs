@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Now, Offset, Uuid};
+use bytes::Bytes;
 use io_api::{DirectoryEntry, FileEffect, IoResult};
 
 use super::{Mode, Out, Progress, Recovery, STEP, Stage};
@@ -97,6 +98,7 @@ impl Recovery {
     }
 
     pub(super) fn on_epochs(&mut self, text: &str) {
+        self.epochs_text = Bytes::copy_from_slice(text.as_bytes());
         match checkpoint_format::parse_epochs(text) {
             Ok(entries) => self.epochs = Epochs::from_entries(entries),
             Err(bad) => {

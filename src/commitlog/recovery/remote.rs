@@ -11,10 +11,10 @@ use io_api::{FileEffect, FileOutcome, IoResult};
 use super::{Mode, Out, Progress, Recovery, STEP, Stage, found_bytes};
 use crate::atomic_file::AtomicFile;
 use crate::config::Tiering;
+use crate::names;
 use crate::producers::SNAPSHOT_BYTES_MAX;
 use crate::recovery_case::Case;
 use crate::restart::{RestartPoint, SnapshotSource};
-use crate::{checkpoint_format, names};
 
 #[derive(Debug)]
 pub(super) enum RestartStage {
@@ -72,9 +72,8 @@ impl Recovery {
 
     pub(super) fn begin_restart(&mut self, out: &mut Out) -> Progress {
         self.epochs = self.restart.as_ref().map(|point| point.epochs.clone()).unwrap_or_default();
-        let path = self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT);
-        let content = checkpoint_format::format_epochs(self.epochs.entries());
-        self.restart_in(RestartStage::WritingEpochs(AtomicFile::replace(path, content, STEP, out)))
+        let file = self.replace_epochs(out);
+        self.restart_in(RestartStage::WritingEpochs(file))
     }
 
     pub(super) fn on_restart(

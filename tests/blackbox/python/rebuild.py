@@ -9,6 +9,7 @@ a broker is used, and where a field lies in a file is read from the tables of th
         page does not say
 """
 
+import base64
 import json
 import re
 import struct
@@ -483,13 +484,38 @@ def check_recorder(page, path):
         assert slot.startswith(b"CFR1") and not any(slot[header.size + length:]), f"{path}: {start}"
 
 
+def take_sized(data):
+    end = 4 + int.from_bytes(data[:4], "big")
+    return data[4:end], data[end:]
+
+
+def check_summaries(page, path):
+    header, data = page.layout(".log-summaries"), path.read_bytes()
+    magic, crc = header.read(data, 0)
+    data = data[header.size:]
+    assert (struct.pack(">i", magic), crc) == (b"CLS1", crc32c(data)), path
+    while data:
+        name, data = take_sized(data)
+        summary, data = take_sized(data)
+        log = path.with_name(name.decode())
+        topic_id = base64.urlsafe_b64encode(summary[4:20]).decode().rstrip("=")
+        assert topic_id in (log / "partition.metadata").read_text(), log
+        ends = summary[29:]
+        while ends:
+            name, ends = take_sized(ends)
+            position, (content, ends) = int.from_bytes(ends[:8], "big"), take_sized(ends[8:])
+            file = log / name.decode()
+            stored = file.read_bytes()[position:] if file.exists() else b""
+            assert stored == content or len(stored) != len(content), file
+
+
 READERS = {
     ".log": check_log, ".checkpoint": check_log, ".index": check_index, ".timeindex": check_index,
     ".txnindex": check_aborted, ".snapshot": check_snapshot, ".metadata": check_topic_id,
     ".properties": check_properties, "leader-epoch-checkpoint": check_epochs,
     "quorum-state": check_quorum_state, "committed-offset-checkpoint": check_committed,
     ".kafka_cleanshutdown": check_clean, ".journal": check_journal,
-    ".flight-recorder": check_recorder,
+    ".flight-recorder": check_recorder, ".log-summaries": check_summaries,
     **dict.fromkeys(
         [".lock", *(f".reserve.{index}" for index in range(4))],
         lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),

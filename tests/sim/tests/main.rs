@@ -31,3 +31,4 @@ mod streaming;
 mod tiering;
 mod toy;
 mod transactions;
+mod turns;

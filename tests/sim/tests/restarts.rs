@@ -68,3 +68,20 @@ fn metadata_lists_the_registered_brokers_while_all_are_fenced() {
     let states = Vec::from_iter(partitions.map(|it| (it.leader_id, it.offline_replicas.clone())));
     assert_eq!(states, [(-1, vec![1]), (-1, vec![2])]);
 }
+
+#[test]
+fn a_start_after_a_clean_shutdown_takes_the_small_files_from_their_summary() {
+    let mut cluster = Cluster::single(&[]);
+    cluster.create_topic("t", &[0], &[]);
+    let epochs =
+        std::path::Path::new(sim::node::FIRST_DIRECTORY).join("t-0/leader-epoch-checkpoint");
+    for offset in 0..3 {
+        assert_eq!(cluster.write("t", ("key", Some(b"value"))), offset);
+        cluster.stop(0);
+        // A read of the file would take its directory offline.
+        assert!(cluster.world().disk(0).peek(&epochs).is_some());
+        cluster.world().end_reads_at(0, Some((&epochs, 0)));
+        cluster.start_all(1);
+    }
+    assert_eq!(cluster.list_offset("t", -1), 3);
+}
