@@ -44,7 +44,8 @@ fn delete(cluster: &mut Cluster) {
 
 #[test]
 fn no_event_of_a_cluster_makes_a_turn_visit_all_partitions() {
-    let events: [(&str, fn(&mut Cluster)); 9] = [
+    type Event = fn(&mut Cluster);
+    let events: [(&str, Event); 9] = [
         ("creation", create),
         ("periodic jobs", |it| _ = it.write("t", ("key", Some(b"value")))),
         ("topic configs", |it| it.alter(Entity::Topic("t"), &[("file.delete.delay.ms", "1000")])),

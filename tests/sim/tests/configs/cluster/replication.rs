@@ -36,7 +36,7 @@ fn largest_response_after_start(cluster: &mut Cluster) -> u64 {
         cluster.files(1, "t-0", ".log")[0].1 as u64
     }));
     let bursts = sizes.chunk_by(|before, after| after > before);
-    bursts.map(|sizes| sizes[sizes.len() - 1] - sizes[0]).max().unwrap()
+    bursts.map(|sizes| sizes[sizes.len() - 1] - sizes[0]).max().unwrap_or(0)
 }
 
 /// The milliseconds until a write with `acks=all` is acknowledged.
