@@ -6,8 +6,9 @@ use base::Token;
 /// The logs that were visited in one table.
 #[derive(Debug, Default)]
 pub(crate) struct Visits {
+    /// Counting begins with the first [`Self::take`], so a real node never pays for it.
     #[cfg(debug_assertions)]
-    state: std::cell::RefCell<State>,
+    state: std::cell::OnceCell<Box<std::cell::RefCell<State>>>,
 }
 
 #[cfg(debug_assertions)]
@@ -20,8 +21,26 @@ struct State {
 
 #[cfg(debug_assertions)]
 impl Visits {
+    #[inline(always)]
     pub(crate) fn note(&self, log: Token) {
-        let State { is_visited, visited } = &mut *self.state.borrow_mut();
+        if let Some(state) = self.state.get() {
+            State::note(state, log);
+        }
+    }
+
+    /// The number of logs since the last call.
+    pub(crate) fn take(&self) -> usize {
+        let State { is_visited, visited } = &mut *self.state.get_or_init(Box::default).borrow_mut();
+        visited.drain(..).map(|index| is_visited[index] = false).count()
+    }
+}
+
+#[cfg(debug_assertions)]
+impl State {
+    #[cold]
+    #[inline(never)]
+    fn note(state: &std::cell::RefCell<Self>, log: Token) {
+        let Self { is_visited, visited } = &mut *state.borrow_mut();
         if log == Token::NONE {
             return;
         }
@@ -31,12 +50,6 @@ impl Visits {
         if !std::mem::replace(&mut is_visited[log.index()], true) {
             visited.push(log.index());
         }
-    }
-
-    /// The number of logs since the last call.
-    pub(crate) fn take(&self) -> usize {
-        let State { is_visited, visited } = &mut *self.state.borrow_mut();
-        visited.drain(..).map(|index| is_visited[index] = false).count()
     }
 }
 
