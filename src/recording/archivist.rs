@@ -14,6 +14,8 @@ const BLOCK_TIME: Duration = Duration::from_secs(60);
 const RESUME_TIME: Duration = Duration::from_millis(50);
 /// An idle node still syncs its metadata log. On a slow volume, that must not cause more writes.
 const IDLE_SLOW_MS_MIN: u32 = 100;
+/// Each conversion to the wall clock can round by a millisecond.
+const START_MARGIN_MS: i64 = 2;
 
 /// The only writer of a recorder's blocks.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct Archivist {
     number: i64,
     ends_at: Instant,
     entries: Vec<Entry>,
+    /// The monotonic time of this process's [`Event::Started`].
+    started_ms: Option<i64>,
 }
 
 impl Archivist {
@@ -41,6 +45,7 @@ impl Archivist {
             number: -1,
             ends_at: Instant::ZERO,
             entries: Vec::new(),
+            started_ms: None,
         }
     }
 
@@ -76,6 +81,7 @@ impl Archivist {
         if new.is_empty() {
             return;
         }
+        self.keep_start_first(&mut new);
         if now.mono >= self.ends_at {
             (self.number, self.ends_at) = (self.number + 1, now.mono + BLOCK_TIME);
             self.entries.clear();
@@ -92,6 +98,18 @@ impl Archivist {
             bytes = codec::encode(&self.entries);
         }
         self.recorder.publish(Block::new(self.number, &self.entries, &bytes));
+    }
+
+    /// Readers assign each entry to the process whose start precedes it. But other shards can
+    /// stall before the quorum shard has recorded that start.
+    fn keep_start_first(&mut self, new: &mut [Entry]) {
+        let start = new.iter().find(|it| it.event == Event::Started);
+        self.started_ms = self.started_ms.or(start.map(|it| it.start_ms));
+        let Some(first_ms) = self.started_ms.map(|it| it + START_MARGIN_MS) else { return };
+        for it in new.iter_mut().filter(|it| it.start_ms < first_ms && it.event != Event::Started) {
+            it.duration_ms = u32::try_from(it.end_ms() - first_ms).unwrap_or(0);
+            it.start_ms = first_ms;
+        }
     }
 }
 

@@ -147,7 +147,8 @@ pub enum Event {
         /// Its new shard.
         to: u16,
     },
-    /// The node has started. It had crashed if the previous start has no [`Event::Stopping`].
+    /// A process of the node has started, before all of its other entries. The previous process had
+    /// crashed if it has no [`Event::Stopping`].
     Started,
     /// The node was told to stop.
     Stopping,

@@ -306,3 +306,16 @@ fn the_file_wraps_around_across_restarts() {
     assert_eq!(file.len(), BLOCKS_MAX * SLOT_BYTES);
     assert_eq!(Node::restart(&file, 1).0.durations(), Vec::from_iter(3..1_443));
 }
+
+#[test]
+fn no_entry_of_a_process_precedes_its_start() {
+    let mut node = Node::new();
+    node.pass(10);
+    node.add(0, Event::Started);
+    node.add(120, Event::Stall { shard: 0, kind: StallKind::Paused });
+    node.pass(1);
+    node.add(3_000, Event::Stall { shard: 1, kind: StallKind::Blocked });
+    node.pass(1);
+    let times = node.entries().into_iter().map(|it| (it.start_ms - ORIGIN_MS, it.duration_ms));
+    assert_eq!(Vec::from_iter(times), [(10_000, 0), (10_002, 0), (10_002, 998)]);
+}

@@ -10,6 +10,8 @@ use crate::wording;
 
 /// The steps of one failover are at most this far apart.
 const FAILOVER_MS: i64 = 3_000;
+/// Leaders move and followers reconnect for this long after a broker's stop or start.
+const SETTLING_MS: i64 = 10_000;
 /// The most changes that follow a spike's sentence.
 const CONSEQUENCES_MAX: usize = 4;
 
@@ -25,8 +27,8 @@ impl<'a> Cluster<'a> {
         Self { nodes, changes: Timeline::new(distinct_changes(recordings)) }
     }
 
-    /// A clause for a broker that was out of service at the end of `wait`.
-    pub(crate) fn absence(&self, id: i32, wait: &Entry) -> Option<String> {
+    /// The cause and a clause for a broker that was out of service at the end of `wait`.
+    pub(crate) fn absence(&self, id: i32, wait: &Entry) -> Option<(Cause, String)> {
         let is_fenced = |it: &Entry| it.event == Event::Fencing { broker: id, is_fenced: true };
         let was_fenced = self.changes.near(wait, FAILOVER_MS).any(is_fenced);
         let restarts = self.nodes.get(&id).map(|node| &node.restarts);
@@ -39,13 +41,57 @@ impl<'a> Cluster<'a> {
             let next = entries.get(entries.partition_point(|it| it.start_ms <= end_ms));
             next.is_none_or(|next| next.start_ms >= start.start_ms)
         };
-        let clause = match (earlier.map(|it| &it.event), later) {
-            (Some(Event::Stopping), _) => "which was shutting down",
-            (_, Some(it)) if it.event == Event::Started && is_next(it) => "which had crashed",
-            _ if was_fenced => "which was fenced",
+        let (cause, clause) = match (earlier.map(|it| &it.event), later) {
+            (Some(Event::Stopping), _) => (Cause::Restart, "which was shutting down"),
+            (_, Some(it)) if it.event == Event::Started && is_next(it) => {
+                (Cause::Restart, "which had crashed")
+            }
+            _ if was_fenced => (Cause::SlowFollower, "which was fenced"),
             _ => return None,
         };
-        Some(clause.to_owned())
+        Some((cause, clause.to_owned()))
+    }
+
+    /// A restart or a catch-up of any broker at about this time. Either delays all of them.
+    pub(crate) fn operation(&self, wait: &Entry) -> Option<Condition> {
+        self.restart(wait).or_else(|| self.catch_up(wait))
+    }
+
+    fn restart(&self, wait: &Entry) -> Option<Condition> {
+        let mut brokers = self.nodes.values().filter(|it| it.recording.data_shards > 0);
+        brokers.find_map(|node| {
+            let from = wait.start_ms.saturating_sub(SETTLING_MS);
+            let latest = node.restarts.between(from, wait.end_ms()).next_back()?;
+            let verb = match latest.event {
+                Event::Stopping => "shutting down",
+                _ if latest.start_ms > node.recording.complete_since_ms => "starting",
+                // The recording begins here, so this is probably a new node.
+                _ => return None,
+            };
+            let clause = format!("while {} was {verb}", node.name());
+            Some(Condition::new(Cause::Restart, node.id(), clause))
+        })
+    }
+
+    /// A broker that joins ISRs soon after the wait was copying records during it. That explains
+    /// nothing if it had left them while it was running, because that had a cause of its own.
+    fn catch_up(&self, wait: &Entry) -> Option<Condition> {
+        let until = wait.end_ms().saturating_add(CONTEXT_MS);
+        self.changes.between(wait.start_ms, until).find_map(|join| {
+            let Event::IsrChange { broker, has_joined: true, .. } = join.event else { return None };
+            let context = wait.start_ms.saturating_sub(CONTEXT_MS);
+            let node = self.nodes.get(&broker)?;
+            let start = node.restarts.between(context, join.start_ms).next_back();
+            let since = match start.filter(|it| it.start_ms > node.recording.complete_since_ms) {
+                Some(start) if start.start_ms <= wait.end_ms() => start.start_ms,
+                None if join.start_ms.saturating_sub(wait.end_ms()) <= SETTLING_MS => context,
+                _ => return None,
+            };
+            let mut changes = self.changes.between(since, join.start_ms);
+            let has_left = changes.any(|it| kind(&it.event) == Some(("isr", broker, false)));
+            let clause = format!("while broker {broker} was catching up");
+            (!has_left).then(|| Condition::new(Cause::CatchingUp, broker, clause))
+        })
     }
 
     /// The reason of a broker's demotion at about this time.

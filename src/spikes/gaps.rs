@@ -35,6 +35,8 @@ fn downtime(recording: &Recording, query: &Query) -> Option<Gap> {
     let (mut last_ms, mut count, mut latest) = (None, 0, None);
     for (start, earlier) in runs.filter_map(<[Entry]>::split_last) {
         let since = earlier.iter().map(Entry::end_ms).max().or(last_ms);
+        // A shutdown can have begun before the entries that were read.
+        let is_end_known = last_ms.is_some() || since.is_some_and(|it| it >= query.range.start);
         last_ms = Some(start.start_ms);
         let has_run = start.start_ms.saturating_sub(recording.complete_since_ms) > CONTEXT_MS;
         if start.event == Event::Started
@@ -42,16 +44,19 @@ fn downtime(recording: &Recording, query: &Query) -> Option<Gap> {
             && since.map_or(has_run, |since| since < query.range.end)
         {
             count += 1;
-            latest = Some((start.start_ms, since, earlier));
+            let cause = match earlier.iter().any(|it| it.event == Event::Stopping) {
+                true => " after a shutdown",
+                false if is_end_known => " after a crash",
+                false => "",
+            };
+            latest = Some((start.start_ms, since, cause));
         }
     }
-    let (start_ms, since, earlier) = latest?;
+    let (start_ms, since, cause) = latest?;
     let mut sentence = format!("Node {node} was down");
     if let Some(since) = since {
-        let has_stopped = earlier.iter().any(|it| it.event == Event::Stopping);
-        let cause = if has_stopped { "a shutdown" } else { "a crash" };
         let length = time(start_ms.saturating_sub(since).max(0));
-        sentence += &format!(" for up to {length} after {cause},");
+        sentence += &format!(" for up to {length}{cause},");
     }
     sentence += &format!(" until {} ago.", time(read_ms.saturating_sub(start_ms).max(0)));
     if count > 1 {

@@ -83,6 +83,10 @@ pub enum Cause {
     Quota,
     /// Partitions or the quorum changed their leader.
     Election,
+    /// A broker was shutting down, down or starting.
+    Restart,
+    /// A broker was copying the records that it needed to join ISRs.
+    CatchingUp,
     /// A client did not read its response.
     SlowClient,
     /// Nothing in the recordings accounts for the delay.
@@ -104,6 +108,8 @@ impl Cause {
             Self::ShardMove => "shard_move",
             Self::Quota => "quota",
             Self::Election => "election",
+            Self::Restart => "restart",
+            Self::CatchingUp => "catching_up",
             Self::SlowClient => "slow_client",
             Self::Unknown => "unknown",
         }

@@ -1,6 +1,7 @@
 //! Follows a slow request from its longest stage to the cause.
 //!
-//! A stall of the request's own shards comes first, because it prolongs any stage.
+//! A stall of the request's own shards comes first, because it prolongs any stage. Any broker's
+//! restart or catch-up is named in place of the network, a slow follower or an unknown cause.
 //!
 //! | Stage | Then, in this order | Otherwise |
 //! |---|---|---|
@@ -111,7 +112,8 @@ impl<'a> SlowRequest<'a> {
             }
             Stage::Send => Some(self.here(self.send())),
         };
-        specific.or_else(|| here(self.backlog().or_else(|| self.late_shard())))
+        let general = || self.backlog().or_else(|| self.late_shard());
+        specific.or_else(|| here(general().or_else(|| cluster.operation(entry))))
     }
 
     /// The cause of a simultaneous request that has waited for the same thing.
@@ -186,9 +188,8 @@ impl<'a> SlowRequest<'a> {
         if let Some(fault) = fault {
             return there(fault);
         }
-        if let Some(clause) = cluster.absence(id, entry) {
-            let is_failover = cluster.has_lost_leaders(id, entry);
-            let cause = if is_failover { Cause::Election } else { Cause::SlowFollower };
+        if let Some((cause, clause)) = cluster.absence(id, entry) {
+            let cause = if cluster.has_lost_leaders(id, entry) { Cause::Election } else { cause };
             return there(Condition::new(cause, id, clause));
         }
         // Any of the leader's shards can have the follower's connection.
@@ -199,6 +200,9 @@ impl<'a> SlowRequest<'a> {
             |it: &Node<'_>| it.saturation(entry, None).or_else(|| it.adjacent_stall(entry, None));
         if let Some(backlog) = follower.and_then(backlog) {
             return there(backlog);
+        }
+        if let Some(operation) = cluster.operation(entry) {
+            return there(operation);
         }
         let peers = self.slow_peers(leader.id());
         if peers.len() > 1 && peers.len() > self.slow_peers(id).len() {

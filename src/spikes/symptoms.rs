@@ -82,7 +82,8 @@ fn election(cluster: &Cluster<'_>, entry: &Entry) -> Option<Symptom> {
     }
     let start_ms = entry.start_ms.saturating_sub(DETECTION_MS.into());
     let before = &Entry { start_ms, duration_ms: DETECTION_MS, ..entry.clone() };
-    let (absence, demotion) = (cluster.absence(from, entry), cluster.demotion(from, entry));
+    let absence = cluster.absence(from, entry).map(|(_, clause)| clause);
+    let demotion = cluster.demotion(from, entry);
     let node = cluster.nodes.get(&from);
     let disk = || demotion.and(node)?.disk(before, WRITES);
     let condition = node.and_then(|it| it.stall(before, None)).or_else(disk).unwrap_or_else(|| {

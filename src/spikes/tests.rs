@@ -101,6 +101,10 @@ fn a_restart_is_a_gap_and_a_first_start_is_none() {
     assert!(gaps(30_000..40_000).is_empty());
     let [_, stop] = &gaps(0..40_000)[..] else { panic!("two nodes have restarted") };
     assert!(stop.contains("7.0 s after a shutdown") && stop.ends_with("2 times."), "{stop}");
+    // A shutdown may have preceded the entries that were read.
+    let late = recordings("1 1000 50 sync\n1 29050 0 started");
+    let found = explain(&late, &Query { range: 10_000..20_000, ..ALL }).gaps;
+    assert!(found[0].sentence.starts_with("Node 1 was down for up to 28.0 s, until"), "{found:?}");
 }
 
 #[test]
@@ -155,6 +159,7 @@ fn event(words: &[&str], ms: u32) -> Event {
             Event::LeaderChange { partition, from: number(from), to: number(to) }
         }
         ["left", id] => Event::IsrChange { partition, broker: number(id), has_joined: false },
+        ["joined", id] => Event::IsrChange { partition, broker: number(id), has_joined: true },
         ["controller", id] => Event::ControllerChange { leader: number(id) },
         ["fenced", id] => Event::Fencing { broker: number(id), is_fenced: true },
         ["demoted", id, why] => Event::Demotion { broker: number(id), reason: Some(why.into()) },
