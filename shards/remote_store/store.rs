@@ -28,6 +28,8 @@ const CODEC_POSITION: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 /// How many names of a directory [`Store::inspect`] needs to find a segment.
 const SAMPLE_NAMES: usize = 100;
+/// No object has this key, so reading it shows only whether that is permitted.
+const ABSENT_KEY: &str = "corelane-check";
 
 /// Called as a copy advances. An error ends the copy.
 pub(crate) type Proceed<'a> = &'a dyn Fn() -> RemoteResult<()>;
@@ -61,7 +63,7 @@ pub struct StoredSegment {
 /// How much [`Store::inspect`] could verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inspection {
-    /// The credentials may not list objects. Only a restore needs that.
+    /// The credentials may read objects, but not list them. Only a restore needs that.
     ListingDenied,
     /// The store was listed, and no segment was found.
     Listed,
@@ -113,7 +115,15 @@ impl Store {
     pub fn inspect(&self) -> RemoteResult<Inspection> {
         let root = self.place(String::new());
         if !self.backend.probe(&root.prefix).map_err(|it| self.explain("use", &root, "", it))? {
-            return Ok(Inspection::ListingDenied);
+            return match self.backend.get(&format!("{}{ABSENT_KEY}", root.prefix), None) {
+                Err(error) if error.kind != RemoteErrorKind::NotFound => {
+                    let mut error = self.explain("list or read", &root, "", error);
+                    let hint = "on S3, the credentials also need s3:ListBucket";
+                    error.message = format!("{}; {hint}", error.message);
+                    Err(error)
+                }
+                _ => Ok(Inspection::ListingDenied),
+            };
         }
         let topics = self.list("", SAMPLE_NAMES)?;
         for topic in topics.iter().filter(|it| names::parse_topic_directory(it).is_some()) {

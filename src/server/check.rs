@@ -166,7 +166,7 @@ fn object_store(store: &Store, report: &mut Report) {
         Ok(Inspection::SegmentRead) => report.ok(subject, &format!("{location}: read a segment")),
         Ok(Inspection::Listed) => report.ok(subject, &format!("{location}: no segments yet")),
         Ok(Inspection::ListingDenied) => {
-            let text = "the credentials may not list objects, so access to them was not checked";
+            let text = "the credentials may not list objects, so no segment was read";
             report.warning(subject, &format!("{location}: {text}"));
         }
         Err(error) => report.error(subject, &error.message),

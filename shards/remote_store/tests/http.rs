@@ -54,8 +54,15 @@ fn errors_have_a_kind_and_the_code_but_not_the_body() {
         let (url, _) = serve(&[(503, &error("SlowDown")), (status, &error(code))]);
         assert!(!fails(s3(&url, KEYS).describe(&segment(1)), kind, code).contains("hunter2"));
     }
-    let (url, _) = serve(&[(403, &error("AccessDenied"))]);
+}
+
+#[test]
+fn an_inspection_fails_if_the_credentials_may_neither_list_nor_read() {
+    let denial = error("AccessDenied");
+    let (url, _) = serve(&[(403, &denial), (404, &error("NoSuchKey"))]);
     assert_eq!(s3(&url, KEYS).inspect(), Ok(Inspection::ListingDenied));
+    let (url, _) = serve(&[(403, &denial), (403, &denial)]);
+    fails(s3(&url, KEYS).inspect(), Denied, "s3:ListBucket");
 }
 
 #[test]
