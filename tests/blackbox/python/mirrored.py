@@ -16,6 +16,9 @@ PARTITIONS = 2
 RECORDS = 730
 WAIT_SECONDS = 120
 SERVERS = {"bootstrap.servers": sys.argv[1]}
+COMPRESSED = {"compression.type": "gzip", "message.max.bytes": 4 << 20}
+# Only compression makes such a record fit the topic's `max.message.bytes`.
+PADDING = "x" * (2 << 20)
 
 
 def send(producer: Producer, topic: str, label: str) -> str:
@@ -23,6 +26,8 @@ def send(producer: Producer, topic: str, label: str) -> str:
     for partition in range(PARTITIONS):
         for number in range(RECORDS):
             value = f"{topic} {partition} {label} {number}"
+            if (topic, partition, number) == ("orders", 0, 0):
+                value += PADDING
             values.append(value)
             producer.produce(
                 topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error)
@@ -40,7 +45,7 @@ def begin(name: str) -> Producer:
 
 
 def write(label: str) -> None:
-    print(send(Producer({**SERVERS, "enable.idempotence": True}), "orders", label))
+    print(send(Producer({**SERVERS, **COMPRESSED, "enable.idempotence": True}), "orders", label))
     producer = begin("payer")
     print(send(producer, "payments", label))
     producer.commit_transaction(WAIT_SECONDS)
