@@ -1,6 +1,6 @@
 //! Smoke tests of Kafka's performance tools and verifiable clients.
 
-use blackbox::Broker;
+use blackbox::{Broker, Cluster, Running, shell_block, tool_at};
 use serde_json::json;
 
 const CODECS: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
@@ -39,6 +39,29 @@ fn consumer_perf_test_reads_every_record() {
     let read = broker.tool("consumer-perf-test --topic perf-read --num-records 20000").ok();
     let figures = read.stdout.lines().nth(1).unwrap_or_default();
     assert_eq!(figures.split(", ").nth(4), Some("20000"), "{read}");
+}
+
+#[test]
+fn the_guide_to_load_testing_works_as_written() {
+    let page = include_str!("../../../docs/load_testing.md");
+    let mut cluster = Cluster::start_combined(3, &[]);
+    cluster.client().await_brokers(3);
+    let variables = format!("servers={} records=1000 rate=5000\n", cluster.node(1).address());
+    for (tool, words, expected) in [
+        ("topics", "--create", "Created topic load-test"),
+        ("producer-perf-test", "--throughput -1", "800 steady state records sent"),
+        ("producer-perf-test", "--throughput \"$rate\"", "800 steady state records sent"),
+        ("consumer-perf-test", "consumer-perf-test", "data.consumed.in.nMsg"),
+        ("topics", "--delete", ""),
+    ] {
+        let java = tool_at(tool, 0);
+        let function = format!(r#"java=("$@"); kafka-{tool}.sh() {{ "${{java[@]}}" "$@"; }};"#);
+        let mut shell = std::process::Command::new("bash");
+        shell.arg("-euc").arg([&function, &variables, shell_block(page, words)].concat());
+        shell.arg("bash").arg(java.get_program()).args(java.get_args());
+        let finished = Running::start(&mut shell).finish().ok().says(expected);
+        assert!(!finished.stdout.contains("WARNING"), "{finished}");
+    }
 }
 
 #[test]
