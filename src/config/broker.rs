@@ -372,13 +372,11 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 
 /// Whether a broker config has an effect.
 pub fn is_used(name: &str) -> bool {
-    let is_topic_default =
-        || key::TOPIC.keys().iter().any(|key| key.synonyms.iter().any(|one| one.0 == name));
     SIMPLE_KEYS.contains(&name)
         || SASL_KEYS.contains(&name)
         || OTHER_KEYS.contains(&name)
         || name.starts_with("ssl.")
-        || (is_topic_default() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
+        || (key::is_topic_default(name) && !IGNORED_TOPIC_DEFAULTS.contains(&name))
 }
 
 /// Whether a dynamic update of a known key has no effect.
@@ -570,6 +568,11 @@ impl BrokerConfig {
     /// The values that topics inherit.
     pub fn topic_defaults(&self) -> &TopicValues {
         &self.topic_defaults
+    }
+
+    /// The raw values of the broker configs from which [`Self::topic_defaults`] come.
+    pub fn static_topic_defaults(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.settings().originals().iter().filter(|(name, _)| key::is_topic_default(name))
     }
 }
 

@@ -180,6 +180,11 @@ impl Table {
 
 include!(concat!(env!("OUT_DIR"), "/tables.rs"));
 
+/// Whether topics inherit this broker config.
+pub fn is_topic_default(name: &str) -> bool {
+    TOPIC.keys().iter().any(|key| key.synonyms.iter().any(|one| one.0 == name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

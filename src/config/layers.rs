@@ -10,7 +10,8 @@ use crate::key::{self, Type, Update};
 use crate::listener::SecurityProtocol;
 use crate::policy::{self, Policies};
 use crate::properties::Pairs;
-use crate::settings;
+use crate::settings::{self, Settings};
+use crate::topic::TopicValues;
 use crate::value;
 
 /// The static and dynamic configs, and the effective configuration.
@@ -64,6 +65,16 @@ impl Layers {
     /// The dynamic per-broker configs.
     pub fn broker(&self) -> &Pairs {
         &self.broker
+    }
+
+    /// The topic defaults of a broker that has these dynamic configs, and `file` as its
+    /// [static ones](BrokerConfig::static_topic_defaults). `None` if one of those is invalid.
+    pub fn topic_defaults_with(&self, file: Pairs) -> Option<TopicValues> {
+        let mut other = self.clone();
+        other.file.retain(|name, _| !key::is_topic_default(name));
+        other.file.extend(file.into_iter().filter(|(name, _)| key::is_topic_default(name)));
+        let settings = Settings::read(other.merged(&self.cluster, &self.broker)).ok()?;
+        Some(TopicValues::defaults(&settings))
     }
 
     /// The topic policies among the cluster-wide configs.

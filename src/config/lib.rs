@@ -57,7 +57,8 @@ pub use tls::{
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
 pub use warnings::{
-    is_ignored_for_groups, is_ignored_for_topics, near_misses, repeated_keys, warnings,
+    is_ignored_for_brokers, is_ignored_for_groups, is_ignored_for_topics, near_misses,
+    repeated_keys, warnings,
 };
 
 #[cfg(test)]

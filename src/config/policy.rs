@@ -188,9 +188,10 @@ impl Policy {
 
     fn with_trim_guards(mut self) -> Self {
         if self.error.is_some() || self.denied.contains(&Action::Trim) {
-            let is_needed =
-                |guard: &Constraint| !self.constraints.iter().any(|it| it.replaces(guard));
-            self.trim_guards = Constraint::against_trimming().filter(is_needed).collect();
+            self.trim_guards = Constraint::against_trimming().collect();
+            for guard in &mut self.trim_guards {
+                self.constraints.iter().for_each(|clause| guard.relax(clause));
+            }
         }
         self
     }

@@ -37,6 +37,15 @@ pub fn is_ignored_for_topics(name: &str) -> bool {
     IGNORED_TOPIC_KEYS.contains(&name) || key::TOPIC.get(name).is_none()
 }
 
+/// Whether a known broker config has no effect where it is set. It does not consider other configs.
+pub fn is_ignored_for_brokers(name: &str, is_dynamic: bool) -> bool {
+    let is_dynamic_only = key::BROKER_DYNAMIC.get(name).is_some() || crate::policy::is_key(name);
+    match is_dynamic {
+        true => crate::broker::ignores_updates(name),
+        false => is_dynamic_only || (key::BROKER.get(name).is_some() && !is_used(name)),
+    }
+}
+
 /// Whether a group config has no effect.
 pub fn is_ignored_for_groups(name: &str) -> bool {
     IGNORED_GROUP_KEYS.contains(&name) || key::GROUP.get(name).is_none()

@@ -17,7 +17,7 @@ use crate::outcome::{v0, versioned};
 use crate::params::Params;
 use crate::safe_stop::PermittedStops;
 use crate::sessions::Sessions;
-use crate::{ApiError, Proposal, damage};
+use crate::{ApiError, Proposal, damage, static_defaults};
 
 /// Handles BrokerRegistration, and responds with the broker epoch. `new_epoch` is the offset of the
 /// proposal's first record. With `has_session`, only the registered incarnation may use the id.
@@ -245,6 +245,7 @@ pub fn heartbeat(
         records.push(versioned(change, 3));
     }
     records.extend(damage::on_heartbeat(image, broker, request));
+    records.extend(static_defaults::on_heartbeat(image, request));
     let is_fenced = matches!(next, State::Fenced | State::ShutdownNow);
     let should_shut_down = next == State::ShutdownNow;
     let response = BrokerHeartbeatResponse {
@@ -422,6 +423,7 @@ pub fn unregister_broker(
         "unregistering broker"
     );
     records.extend(damage::deletion(image, id));
+    records.extend(static_defaults::deletion(image, id));
     records.push(v0(UnregisterBrokerRecord {
         broker_id: id.0,
         broker_epoch: broker.epoch,

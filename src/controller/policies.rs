@@ -9,7 +9,10 @@ use config::{BrokerConfig, Layers, Pairs, TopicValues, key};
 use metadata::{Image, Partition, Record, ResourceType, Topic, VersionedRecord};
 use protocol::ErrorCode;
 
-use crate::{ApiError, Params};
+use crate::{ApiError, Params, static_defaults};
+
+/// What topics inherit from a broker: its static configs, and the cluster's and its dynamic ones.
+type BrokerLayers = (Option<Pairs>, [Pairs; 2]);
 
 /// Checks the changes that do not depend on configs.
 #[derive(Default)]
@@ -67,7 +70,7 @@ impl<'a> ConfigGuard<'a> {
     pub(crate) fn new(params: &'a Params, image: &Image) -> Self {
         let policies = policies_of(image);
         let brokers = image.brokers().keys().take_while(|_| !policies.is_empty());
-        let distinct = SortedSet::from_iter(brokers.map(|id| dynamic_defaults(image, *id)));
+        let distinct = SortedSet::from_iter(brokers.map(|id| broker_layers(image, *id)));
         let defaults = distinct.into_iter().map(|it| topic_defaults(params, it)).collect();
         Self { params, policies, image: image.clone(), defaults }
     }
@@ -123,7 +126,7 @@ impl<'a> ConfigGuard<'a> {
     /// Checks every topic against the defaults that have changed since `old`.
     fn check_inherited(&self, old: &Image) -> Result<(), ApiError> {
         let brokers = old.brokers().keys().take_while(|_| !self.policies.is_empty());
-        let changes = brokers.map(|id| [old, &self.image].map(|it| dynamic_defaults(it, *id)));
+        let changes = brokers.map(|id| [old, &self.image].map(|it| broker_layers(it, *id)));
         let mut topics = None;
         for change in SortedSet::from_iter(changes.filter(|[old, new]| old != new)) {
             let [before, after] = change.map(|it| topic_defaults(self.params, it));
@@ -179,22 +182,23 @@ fn compare(
     refuse(policies.violations(topic, old, new))
 }
 
-/// The cluster's and a broker's dynamic configs that topics inherit.
-fn dynamic_defaults(image: &Image, broker: NodeId) -> [Pairs; 2] {
-    ["", &broker.to_string()].map(|name| {
+fn broker_layers(image: &Image, broker: NodeId) -> BrokerLayers {
+    let dynamic = ["", &broker.to_string()].map(|name| {
         let Some(set) = image.configs_of(ResourceType::Broker, name) else { return Pairs::new() };
         let inherited = key::TOPIC.keys().iter().flat_map(|it| it.synonyms);
         inherited
             .filter_map(|&(key, _)| Some((key.to_owned(), set.get(key)?.to_string())))
             .collect()
-    })
+    });
+    (static_defaults::read(image, broker), dynamic)
 }
 
-/// The controller does not know a broker's properties file, and assumes its own.
-fn topic_defaults(params: &Params, [cluster, broker]: [Pairs; 2]) -> TopicValues {
+/// The controller assumes its own properties file for a broker that has reported none.
+fn topic_defaults(params: &Params, (file, [cluster, broker]): BrokerLayers) -> TopicValues {
     let mut layers = Layers::new(BrokerConfig::clone(&params.config));
     layers.alter(cluster, broker);
-    layers.current().topic_defaults().clone()
+    let reported = file.and_then(|file| layers.topic_defaults_with(file));
+    reported.unwrap_or_else(|| layers.current().topic_defaults().clone())
 }
 
 fn target_replicas(partition: &Partition) -> usize {

@@ -22,6 +22,7 @@ mod frame;
 pub mod health;
 mod messages;
 mod metadata;
+pub mod node_facts;
 pub mod repair;
 pub mod replica_logs;
 pub mod safe_stop;

@@ -80,7 +80,9 @@ impl Constraint {
         let safest = [
             ("cleanup.policy", only("")),
             ("retention.ms", unlimited.clone()),
-            ("retention.bytes", unlimited),
+            ("retention.bytes", unlimited.clone()),
+            ("min.compaction.lag.ms", unlimited.clone()),
+            ("delete.retention.ms", unlimited),
             ("remote.storage.enable", only("true")),
         ];
         safest.into_iter().map(|(name, allowed)| {
@@ -89,22 +91,32 @@ impl Constraint {
         })
     }
 
-    /// Whether this clause says how far the config of a guard against trimming may go instead.
-    pub(super) fn replaces(&self, guard: &Self) -> bool {
-        let has_no_minimum = matches!(self.allowed, Allowed::Range(min, _) if min < 0.0);
-        self.property == guard.property && !has_no_minimum
+    /// Lets this guard against trimming allow what a clause of the same policy asks for.
+    pub(super) fn relax(&mut self, clause: &Self) {
+        match (&mut self.allowed, &clause.allowed) {
+            _ if self.property != clause.property => {}
+            (Allowed::Range(min, _), Allowed::Range(own @ 0.0.., _)) => *min = min.min(*own),
+            (Allowed::OneOf(words), Allowed::OneOf(own)) => words.extend(own.iter().cloned()),
+            _ => {}
+        }
     }
 
     /// Like [`Self::offending_value`] for a guard against trimming. A new topic has no records to
-    /// lose, and retention deletes none from a topic that is only compacted.
+    /// lose. A limit counts as infinite while the topic lacks the cleanup policy that applies it.
     pub(super) fn trimming_value(
         &self,
         old: TopicState<'_>,
         new: TopicState<'_>,
     ) -> Option<String> {
-        let lookup = old.configs.and(new.configs)?;
-        let has_retention = || lookup("cleanup.policy").is_none_or(|it| it.contains("delete"));
-        self.offending_value(old, new).filter(|_| !self.property.is_numeric() || has_retention())
+        let lookups = [old.configs?, new.configs?].map(|lookup| {
+            move |key: &str| match (cleanup_policy_of(key), lookup("cleanup.policy")) {
+                (Some(needed), Some(set)) if !set.contains(needed) => Some("-1".to_owned()),
+                _ => lookup(key),
+            }
+        });
+        let [old, new] =
+            lookups.each_ref().map(|it| TopicState { configs: Some(it), ..TopicState::default() });
+        self.offending_value(old, new)
     }
 
     pub(super) fn contradicts(&self, other: &Self) -> bool {
@@ -205,6 +217,15 @@ impl Property {
             (_, Value::Double(number)) if !number.is_nan() => Some(*number),
             _ => None,
         }
+    }
+}
+
+/// The cleanup policy without which a limit deletes nothing.
+fn cleanup_policy_of(key: &str) -> Option<&'static str> {
+    match key {
+        "retention.ms" | "retention.bytes" => Some("delete"),
+        "min.compaction.lag.ms" | "delete.retention.ms" => Some("compact"),
+        _ => None,
     }
 }
 

@@ -68,6 +68,8 @@ fn patterns_select_the_topics_and_a_malformed_policy_denies() {
 
 #[test]
 fn a_config_passes_if_it_is_allowed_or_no_worse() {
+    const EITHER: &str = "deny=trim; cleanup.policy=delete,compact";
+    const COMPACTED: &str = "cleanup.policy=compact retention.ms=1";
     for (clause, old, new, offending) in [
         ("retention.ms<=10", "", "retention.ms=10", None),
         ("retention.ms<=10", "", "retention.ms=11", Some("11")),
@@ -96,6 +98,19 @@ fn a_config_passes_if_it_is_allowed_or_no_worse() {
         ("deny=trim; retention.ms>=5", "retention.ms=9", "retention.ms=5", None),
         ("deny=trim; retention.ms<=9", "retention.ms=9", "retention.ms=5", Some("5")),
         ("deny=delete", "retention.ms=9", "retention.ms=8", None),
+        ("deny=trim", "min.compaction.lag.ms=9", "min.compaction.lag.ms=8", Some("8")),
+        ("deny=trim", "delete.retention.ms=9", "delete.retention.ms=8", Some("8")),
+        ("deny=trim", "delete.retention.ms=9", "delete.retention.ms=8 cleanup.policy=", None),
+        (EITHER, COMPACTED, "cleanup.policy=delete retention.ms=1", Some("1")),
+        (EITHER, COMPACTED, "cleanup.policy=delete retention.ms=-1", None),
+        (
+            EITHER,
+            "cleanup.policy=delete",
+            "cleanup.policy=compact min.compaction.lag.ms=0",
+            Some("0"),
+        ),
+        (&format!("{EITHER}; retention.ms>=5"), COMPACTED, "retention.ms=1", Some("1")),
+        (&format!("{EITHER}; retention.ms>=5"), COMPACTED, "retention.ms=5", None),
     ] {
         let policies = Policies::read(&stored(&format!("topics=t; {clause}")));
         assert_eq!(policies.errors().next(), None);

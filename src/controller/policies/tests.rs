@@ -241,3 +241,30 @@ fn no_config_change_trims_a_protected_topic() {
         assert_eq!(it.alter(&[change]), [expected], "{change:?}");
     }
 }
+
+#[test]
+fn a_topic_inherits_from_the_files_of_the_brokers_and_not_of_the_controller() {
+    let mut it = Cluster::new(&[1], "topics=t; deny=trim");
+    let mut file = params().config.settings().originals().clone();
+    file.extend(
+        [("log.retention.hours", "-1"), ("log.cleanup.policy", "compact,delete")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned())),
+    );
+    let mut broker = config::BrokerConfig::from_pairs(file).unwrap();
+    broker.node_id = base::NodeId(2);
+    let heartbeat = |it: &mut Cluster| {
+        let mut request = protocol::BrokerHeartbeatRequest { broker_id: 2, ..Default::default() };
+        crate::report_static_defaults(&broker, &it.0, &mut request);
+        it.0 = after(&it.0, &crate::static_defaults::on_heartbeat(&it.0, &request));
+        let stored = crate::stored_lists::read(&it.0, "__corelane_defaults_2");
+        (!request.unknown_tags.0.is_empty(), stored.to_owned())
+    };
+    let eight_days = [(Topic, "t", "retention.ms", Some("691200000"))];
+    assert_eq!(Cluster(it.0.clone()).alter(&eight_days), [OK]);
+    let stored = "defaults,log.cleanup.policy=compact%2Cdelete,log.retention.hours=-1".to_owned();
+    assert_eq!([heartbeat(&mut it), heartbeat(&mut it)], [(true, stored.clone()), (false, stored)]);
+    assert_eq!(it.alter(&eight_days), [REFUSED]);
+    assert_eq!(it.alter(&[(Broker, "", "log.retention.ms", Some("691200000"))]), [REFUSED]);
+    assert_eq!(it.alter(&[(Broker, "", POLICY, None)]), [OK]);
+    assert_eq!(heartbeat(&mut it), (false, String::new()));
+}

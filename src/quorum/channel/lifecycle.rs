@@ -436,6 +436,7 @@ impl BrokerLifecycle {
         self.log_reporter.write(&mut heartbeat.unknown_tags);
         if let Some(image) = image {
             self.damage_reporter.write(self.config.node_id, image, &mut heartbeat.unknown_tags);
+            controller::report_static_defaults(&self.config, image, &mut heartbeat);
         }
         self.health.is_stopping = self.node_stop != NodeStop::NotRequested;
         self.health.interval =

@@ -173,3 +173,23 @@ fn a_dry_run_predicts_the_refusal_of_fewer_replicas() {
         run(cluster.node(1), &line).fails().says(">=2, but 't' would have 1 (POLICY_VIOLATION)");
     }
 }
+
+#[test]
+fn a_dedicated_controller_knows_the_retention_in_a_brokers_file() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let port = blackbox::free_port();
+    let mut controller = Broker::prepare_controller(101, port, &[]);
+    let mut broker = Broker::prepare_broker(1, port, &[("log.retention.ms", "-1")]);
+    for node in [&mut controller, &mut broker] {
+        node.format(&format!("--cluster-id {}", blackbox::CLUSTER_ID)).ok();
+        node.start_and_wait();
+    }
+    broker.client().create_topic("t", 1, &[]);
+    run(&broker, &format!("cluster config --set {KEY}=topics=t;deny=trim")).ok();
+    await_that("a retention of eight days is refused", || {
+        let line = "topic alter t --set retention.ms=691200000 --dry-run";
+        run(&broker, line).stderr.contains("denies trimming through retention.ms")
+    });
+}

@@ -90,6 +90,7 @@ impl Restore {
         let unfinished = target.find_unfinished(session)?;
         let source = Source::find(from, self, unfinished.map(|(id, _)| id))?;
         let partitions = self.partition_count(&source, unfinished.map(|(_, count)| count))?;
+        target.check_policies(session, &source)?;
         let id = match unfinished {
             Some((id, _)) => Some(id),
             None => target.create(session, partitions, self.replication_factor, self.dry_run)?,

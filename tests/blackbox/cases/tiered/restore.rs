@@ -41,6 +41,9 @@ fn a_destroyed_cluster_is_restored_from_its_bucket() {
     let planned = r#""partition":1,"start_offset":1500,"end_offset":4000,"segments":3"#;
     restore(node, &format!("{line} --dry-run --json")).ok().says(planned);
     restore(node, "t -p 1").fails().says("the bucket has 2 partitions");
+    run(node, "cluster config --set corelane.topic.policy.p=topics=t;deny=trim").ok();
+    restore(node, line).fails().says("'p' denies trimming");
+    run(node, "cluster config --delete corelane.topic.policy.p").ok();
     run(node, "topic describe t").fails().says("does not exist");
     use_another_store(node, line);
     interrupt(&mut tiered, line, &source);

@@ -2,6 +2,7 @@
 
 use base::{SortedMap, TopicId};
 use client::{ConfigResource, Error, Result, requests};
+use config::policy::Action;
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, Records};
 use tiering::restore::MESSAGE_BYTES_MAX;
@@ -11,6 +12,7 @@ use crate::configs::{self, Changes};
 use crate::error::{check, fatal, single, unavailable};
 use crate::parse::Pair;
 use crate::session::{Backoff, ByPartition, Route, Session};
+use crate::topic::policies::KnownPolicies;
 use crate::topic::trim;
 
 const MARKER_KEY: &str = "max.message.bytes";
@@ -53,6 +55,28 @@ impl<'a> Target<'a> {
                 self.name
             ))),
         }
+    }
+
+    /// Refuses a restore that a topic policy would stop only after the copying.
+    pub(super) fn check_policies(&self, session: &mut Session, source: &Source) -> Result<()> {
+        if self.trims(source).is_empty() {
+            return Ok(());
+        }
+        KnownPolicies::of(session).check_action(self.name, Action::Trim).map_err(|error| {
+            error
+                .context("the first segments have deleted records, which the restore must trim")
+                .hint(
+                    "add the topic to the policy's except= until it is restored, or choose another \
+                 name with --as",
+                )
+        })
+    }
+
+    /// The log start offsets that lie within a segment.
+    fn trims(&self, source: &Source) -> ByPartition<i64> {
+        let partitions = source.partitions.iter();
+        let trimmed = partitions.filter(|(_, it)| it.start > it.pieces[0].segment.start_offset);
+        trimmed.map(|(index, it)| ((self.name.into(), *index), it.start.0)).collect()
     }
 
     /// Returns the id, except in a dry run.
@@ -148,7 +172,6 @@ impl<'a> Target<'a> {
         if self.find_unfinished(session)?.is_none_or(|(current, _)| current != id) {
             return Err(fatal(format!("topic {:?} was deleted during the restore", self.name)));
         }
-        let mut starts = ByPartition::new();
         for (&index, partition) in &source.partitions {
             let mut backoff = Backoff::new(session.timeout);
             while let Err(error) = self.verify(session, index, partition.start.0, partition.end().0)
@@ -156,10 +179,8 @@ impl<'a> Target<'a> {
                 backoff.after(error.context(format_args!("{}-{index}", self.name)))?;
                 session.refresh(Some(&[self.name.into()]))?;
             }
-            if partition.start > partition.pieces[0].segment.start_offset {
-                starts.insert((self.name.into(), index), partition.start.0);
-            }
         }
+        let starts = self.trims(source);
         trim::delete_records(session, self.name, &starts).into_iter().collect::<Result<()>>()?;
         let set = self.configs.iter().map(|(key, value)| (key.to_string(), value.to_string()));
         let delete = (!self.configs.contains_key(MARKER_KEY)).then(|| MARKER_KEY.to_owned());
