@@ -48,12 +48,18 @@ pub(crate) fn next_line(changes: &mut dyn Iterator<Item = String>) -> Option<Vec
 
 /// Logs decisions: denials at INFO with a rate limit, and grants at DEBUG. Clones share the limit.
 #[derive(Clone, Debug)]
-pub struct AuditLog(Arc<Locked<LogRateLimiter<()>>>);
+pub struct AuditLog(Arc<Locked<Limit>>);
+
+#[derive(Debug)]
+struct Limit {
+    limiter: LogRateLimiter<()>,
+    is_suppressing: bool,
+}
 
 impl Default for AuditLog {
     fn default() -> Self {
         let limiter = LogRateLimiter::new(DENIALS_PER_SECOND_MAX, Duration::from_secs(1));
-        Self(Arc::new(Locked::new(limiter)))
+        Self(Arc::new(Locked::new(Limit { limiter, is_suppressing: false })))
     }
 }
 
@@ -87,9 +93,29 @@ impl AuditLog {
         }
     }
 
-    /// If a failure may be logged now, returns how many were suppressed since the last one.
+    /// Logs who asked for a change that a policy has refused. It shares the limit of denials.
+    pub fn log_refusal(&self, now: Instant, caller: &Caller, api: ApiKey, reason: &str) {
+        if let Some(suppressed) = self.admit(now) {
+            tracing::info!(
+                target: AUDIT_LOGGER,
+                principal = ?caller.principal.to_string(), host = %caller.address.to_canonical(),
+                %api, reason, suppressed,
+                "change refused"
+            );
+        }
+    }
+
+    /// If a failure may be logged now, returns how many were suppressed since the last one. It also
+    /// marks where a gap begins, because no further line may come to report the count.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        self.0.with(|limiter| limiter.allow(now, ()))
+        let (admitted, was_suppressing) = self.0.with(|it| {
+            let admitted = it.limiter.allow(now, ());
+            (admitted, std::mem::replace(&mut it.is_suppressing, admitted.is_none()))
+        });
+        if admitted.is_none() && !was_suppressing {
+            tracing::info!(target: AUDIT_LOGGER, "suppressing such audit lines for up to 1 s");
+        }
+        admitted
     }
 }
 

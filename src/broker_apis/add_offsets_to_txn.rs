@@ -5,6 +5,7 @@ use acl::Resource::{Group, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use broker_replicas::topics::OFFSETS_TOPIC;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::send_one;
 use network::descriptor;
@@ -16,6 +17,7 @@ use crate::transactions::{fencing_error, route};
 const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         AddOffsetsToTxnRequest, Coordinator, Group, [Write on TransactionalId, Read on Group]
     ),

@@ -8,6 +8,7 @@ use acl::Resource::{Cluster, Topic, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use network::{Class, RequestError, descriptor};
@@ -27,6 +28,7 @@ const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
 const BATCHED_FIRST_VERSION: i16 = 4;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         AddPartitionsToTxnRequest, Coordinator, Group,
         [Write on TransactionalId, Write on Topic, ClusterAction on Cluster], error_response

@@ -4,6 +4,7 @@
 use ::metadata::{Image, ResourceType};
 use base::{CompactSort, Duration, ShardId};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
@@ -17,9 +18,13 @@ use shard_messages::typed::ToQuorum;
 
 use crate::forwarded;
 
-pub(crate) const API: Api =
-    Api { descriptor: network::apis::ALTER_CONFIGS, handle: handle::<AlterConfigsRequest> };
+pub(crate) const API: Api = Api {
+    audit: Audit::ByController,
+    descriptor: network::apis::ALTER_CONFIGS,
+    handle: handle::<AlterConfigsRequest>,
+};
 pub(crate) const INCREMENTAL: Api = Api {
+    audit: Audit::ByController,
     descriptor: network::apis::INCREMENTAL_ALTER_CONFIGS,
     handle: handle::<IncrementalAlterConfigsRequest>,
 };

@@ -6,6 +6,7 @@ use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
 use broker_replicas::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use commitlog::future_directory_name;
 use network::{RequestError, descriptor};
@@ -34,6 +35,7 @@ struct AlterReplicaLogDirs {
 }
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         AlterReplicaLogDirsRequest, Partitions, Controller, [Alter on Cluster], error_response
     ),
@@ -62,7 +64,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         let path = &exchange.cx.setup.log_directories[usize::from(it.directory)].path;
         format!("move {} to {}", it.partition, path.display())
     });
-    crate::audit::log(exchange, changes);
+    audit::log(exchange, changes);
     exchange.wait(Box::new(waiting));
     let moves: Arc<[ReplicaMove]> = moves.into();
     for to in (0..outstanding).map(|to| ShardId(u16::try_from(to).expect("shards are few"))) {

@@ -1,12 +1,14 @@
 //! ApiVersions: the broker's APIs and the cluster's features.
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use metadata::Responder;
 use network::Sender;
 use protocol::{ApiVersionsRequest, DecodeError, RequestFrame, STREAMING_TAG};
 
-pub(crate) const API: Api = Api { descriptor: network::apis::API_VERSIONS, handle };
+pub(crate) const API: Api =
+    Api { audit: Audit::Exempt, descriptor: network::apis::API_VERSIONS, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let view = exchange.cx.view;

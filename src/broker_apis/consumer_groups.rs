@@ -2,6 +2,7 @@
 
 use acl::{Operation, Resource};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
 use network::descriptor;
@@ -17,6 +18,7 @@ use crate::group_lists::{Details, for_each_slice};
 use crate::group_routing::send_to_group;
 
 pub(crate) const HEARTBEAT: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ConsumerGroupHeartbeatRequest, Coordinator, Heartbeat,
         [Read on Group, Describe on Topic]
@@ -25,6 +27,7 @@ pub(crate) const HEARTBEAT: Api = Api {
 };
 
 pub(crate) const DESCRIBE: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ConsumerGroupDescribeRequest, Coordinator, Query,
         [Describe on Group, Describe on Topic],

@@ -5,6 +5,7 @@ use acl::Resource::Topic;
 use base::{Offset, PartitionIndex};
 use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use config::policy::Action;
@@ -14,9 +15,8 @@ use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteReco
 use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
 use shard_messages::DeleteRecords;
 
-use crate::audit;
-
 pub(crate) const API: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         DeleteRecordsRequest, Partitions, Controller, [Delete on Topic], error_response
     ),
@@ -59,7 +59,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 fn check(exchange: &Exchange<'_>, topic: &str) -> Result<(), ErrorCode> {
     exchange.access().check(Delete, Topic, topic)?;
     let exists = exchange.cx.image.is_some_and(|image| image.topic_id(topic).is_some());
-    if exists && exchange.node.config.policies().denials(topic, Action::Trim).next().is_some() {
+    if exists && let Some(it) = exchange.node.config.policies().denials(topic, Action::Trim).next()
+    {
+        audit::log_refusal(exchange, &it.to_string());
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     // Only coordinators delete records of internal topics.

@@ -1,12 +1,14 @@
 //! DescribeAcls, from this broker's image.
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::stages::next_stage;
 use controller::{AclRequest, NO_AUTHORIZER};
 use protocol::{DecodeError, DescribeAclsRequest, ErrorCode, RequestFrame};
 
-pub(crate) const API: Api = Api { descriptor: network::apis::DESCRIBE_ACLS, handle };
+pub(crate) const API: Api =
+    Api { audit: Audit::Exempt, descriptor: network::apis::DESCRIBE_ACLS, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeAclsRequest = frame.body()?;

@@ -1,6 +1,7 @@
 //! DescribeCluster: the brokers, optionally with fenced ones (KIP-700, KIP-1073).
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use protocol::describe_cluster_response::DescribeClusterBroker;
 use protocol::{
@@ -11,7 +12,8 @@ use protocol::{
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(crate) const API: Api = Api { descriptor: network::apis::DESCRIBE_CLUSTER, handle };
+pub(crate) const API: Api =
+    Api { audit: Audit::Exempt, descriptor: network::apis::DESCRIBE_CLUSTER, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeClusterRequest = frame.body()?;

@@ -1,6 +1,7 @@
 //! DescribeConfigs, by the configuration of this node. Tools request all topics at once.
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use controller::{DescribeBudget, OwnConfig, PerResource};
 use io_api::Tunable;
@@ -17,7 +18,8 @@ const ELEMENTS_PER_TOPIC: usize = 10;
 /// Its state has the request with the resources of the current slice.
 type Rest = Slices<DescribeConfigsResource, (DescribeConfigsRequest, DescribeBudget)>;
 
-pub(crate) const API: Api = Api { descriptor: network::apis::DESCRIBE_CONFIGS, handle };
+pub(crate) const API: Api =
+    Api { audit: Audit::Exempt, descriptor: network::apis::DESCRIBE_CONFIGS, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let mut request: DescribeConfigsRequest = frame.body()?;

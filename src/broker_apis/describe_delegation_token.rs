@@ -1,12 +1,14 @@
 //! DescribeDelegationToken. The other token requests are forwarded.
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use controller::Tokens;
 use network::descriptor;
 use protocol::{DecodeError, DescribeDelegationTokenRequest, RequestFrame};
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         DescribeDelegationTokenRequest, Local, Controller,
         [Describe on DelegationToken, DescribeTokens on User]

@@ -4,6 +4,7 @@ mod traffic;
 
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use protocol::extensions::{COPY_STATUS_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
+use protocol::node_facts::Release;
 use protocol::repair::LogCondition;
 use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
@@ -37,6 +39,7 @@ struct DescribeLogDirs {
 }
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(DescribeLogDirsRequest, Partitions, Query, [Describe on Cluster])
         .with_large_response(),
     handle,
@@ -46,6 +49,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let request: DescribeLogDirsRequest = frame.body()?;
     if let Some(request) = PageRequest::read(&request.unknown_tags) {
         list_clients(exchange, request);
+        return Ok(());
+    }
+    if Release::read(&request.unknown_tags).is_some() {
+        let mut response = DescribeLogDirsResponse::default();
+        Release(env!("CARGO_PKG_VERSION").into()).write(&mut response.unknown_tags);
+        exchange.respond::<DescribeLogDirsRequest>(&response);
         return Ok(());
     }
     if request.unknown_tags.get(TRAFFIC_TAG).is_some() {

@@ -6,6 +6,7 @@ use acl::Operation::Read;
 use acl::Resource::Topic;
 use base::{PartitionIndex, SortedMap, SortedSet};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
@@ -16,6 +17,7 @@ use protocol::{
 use shard_messages::{ActiveProducer, DescribeProducers};
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         DescribeProducersRequest, Partitions, Query, [Read on Topic], error_response
     )

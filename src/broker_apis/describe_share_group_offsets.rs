@@ -7,6 +7,7 @@ use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
 use broker_services::cluster::{Destination, Route};
 use broker_services::share::LATEST;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use io_api::Tunable;
@@ -38,6 +39,7 @@ const UNKNOWN_OFFSET: i64 = -1;
 const SUMMARIES_MAX: Tunable = Tunable::new("share state summaries", 1, 2_048);
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         Request, Coordinator, Query, [Describe on Group, Describe on Topic], error_response
     )

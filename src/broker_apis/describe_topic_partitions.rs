@@ -6,6 +6,7 @@ use acl::{Access, Resource};
 use base::{CompactSort, PartitionIndex};
 use broker_replicas::topics;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::describe_topic_partitions_response::{
@@ -25,6 +26,7 @@ fn limit(exchange: &Exchange<'_>, requested: i32) -> usize {
 }
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         DescribeTopicPartitionsRequest, Local, Query, [Describe on Topic], error_response
     ),

@@ -4,6 +4,7 @@ use acl::Operation::Describe;
 use acl::Resource::{Topic, TransactionalId};
 use broker_replicas::topics::TRANSACTIONS_TOPIC;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use network::{RequestError, descriptor};
@@ -15,6 +16,7 @@ use protocol::{
 use crate::transactions::{error_reply, route_to};
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         DescribeTransactionsRequest, Coordinator, Query,
         [Describe on TransactionalId, Describe on Topic], error_response

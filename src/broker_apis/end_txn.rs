@@ -3,6 +3,7 @@
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use network::descriptor;
 use protocol::{DecodeError, EndTxnRequest, EndTxnResponse, ErrorCode, RequestFrame};
@@ -13,6 +14,7 @@ use crate::transactions::{fencing_error, request_producer};
 const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(EndTxnRequest, Coordinator, Group, [Write on TransactionalId]),
     handle,
 };

@@ -6,6 +6,7 @@ use acl::{Access, Resource};
 use base::{Duration, PartitionIndex};
 use broker_replicas::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
@@ -31,6 +32,7 @@ const BATCHED_FIRST_VERSION: i16 = 4;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         FindCoordinatorRequest, Local, Group,
         [Describe on Group, Describe on TransactionalId, ClusterAction on Cluster],

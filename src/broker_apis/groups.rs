@@ -4,6 +4,7 @@
 use acl::{Operation, Resource};
 use broker_replicas::topics::OFFSETS_TOPIC;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::stages::next_stage;
 use group::OffsetCommit;
@@ -18,7 +19,6 @@ use protocol::{
 };
 use shard_messages::typed::FetchOffsets;
 
-use crate::audit;
 use crate::group_lists::{Details, GroupSlices, for_each_slice};
 use crate::group_routing::{GroupRoute, error_reply, send_all, send_to_group};
 use crate::listing::respond_filtered;
@@ -29,7 +29,7 @@ use crate::slices::{ENTRIES_PER_SLICE, Slices};
 /// on which it needs the one permission.
 macro_rules! group_api {
     ($request:ty, $class:ident, [$operation:ident on Group]) => {
-        group_api!($request, $class, [$operation on Group], |exchange, frame| {
+        group_api!($request, $class, [$operation on Group], Exempt, |exchange, frame| {
             let request: $request = frame.body()?;
             let group = request.group_id.clone();
             if exchange.denies(frame, Operation::$operation, Resource::Group, &group) {
@@ -39,8 +39,9 @@ macro_rules! group_api {
             Ok(())
         })
     };
-    ($request:ty, $class:ident, $permissions:tt, $handle:expr) => {
+    ($request:ty, $class:ident, $permissions:tt, $audit:ident, $handle:expr) => {
         Api {
+            audit: Audit::$audit,
             descriptor: descriptor!($request, Coordinator, $class, $permissions, error_reply),
             handle: $handle,
         }
@@ -50,19 +51,21 @@ macro_rules! group_api {
 pub(crate) const JOIN: Api = group_api!(JoinGroupRequest, Group, [Read on Group]);
 pub(crate) const SYNC: Api = group_api!(SyncGroupRequest, Group, [Read on Group]);
 pub(crate) const HEARTBEAT: Api = group_api!(HeartbeatRequest, Heartbeat, [Read on Group]);
-pub(crate) const LEAVE: Api = group_api!(LeaveGroupRequest, Group, [Read on Group]);
+pub(crate) const LEAVE: Api = group_api!(LeaveGroupRequest, Group, [Read on Group], Logged, leave);
 pub(crate) const COMMIT: Api =
-    group_api!(OffsetCommitRequest, Group, [Read on Group, Read on Topic], commit);
+    group_api!(OffsetCommitRequest, Group, [Read on Group, Read on Topic], Logged, commit);
 pub(crate) const DELETE_OFFSETS: Api = group_api!(
-    OffsetDeleteRequest, Group, [Delete on Group, Read on Topic], delete_offsets
+    OffsetDeleteRequest, Group, [Delete on Group, Read on Topic], Logged, delete_offsets
 );
-pub(crate) const DELETE: Api = group_api!(DeleteGroupsRequest, Group, [Delete on Group], delete);
+pub(crate) const DELETE: Api =
+    group_api!(DeleteGroupsRequest, Group, [Delete on Group], Logged, delete);
 pub(crate) const LIST: Api = large(group_api!(
-    ListGroupsRequest, Query, [Describe on Group, Describe on Cluster], list
+    ListGroupsRequest, Query, [Describe on Group, Describe on Cluster], Exempt, list
 ));
 pub(crate) const DESCRIBE: Api =
-    large(group_api!(DescribeGroupsRequest, Query, [Describe on Group], describe));
+    large(group_api!(DescribeGroupsRequest, Query, [Describe on Group], Exempt, describe));
 pub(crate) const FETCH_OFFSETS: Api = large(Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         OffsetFetchRequest, Coordinator, Query,
         [Describe on Group, Describe on Topic], fetch_offsets_error
@@ -84,6 +87,22 @@ fn fetch_offsets_error(
         error_reply(FetchOffsets { group, require_stable: false }, error)
     });
     group::join_offset_fetch(error.version, replies.collect())
+}
+
+/// An administrator removes members with the same request that a consumer sends when it closes.
+fn leave(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: LeaveGroupRequest = frame.body()?;
+    let group = request.group_id.clone();
+    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
+        return Ok(());
+    }
+    let members = request.members.iter();
+    let names = members.map(|it| it.group_instance_id.as_ref().unwrap_or(&it.member_id));
+    let names = names.chain([&request.member_id]).filter(|it| !it.is_empty());
+    let changes = names.map(|it| format!("remove member {it:.255} from group {group:.255}"));
+    audit::log_possible(exchange, changes);
+    send_to_group(exchange, &group, request, |it, reply| it.respond::<LeaveGroupRequest>(&reply));
+    Ok(())
 }
 
 fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {

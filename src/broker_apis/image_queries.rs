@@ -1,6 +1,7 @@
 //! APIs that only read the metadata image.
 
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::stages::next_stage;
 use metadata::Image;
@@ -15,6 +16,7 @@ use protocol::{
 use crate::listing::respond_filtered;
 
 pub(crate) const CLIENT_QUOTAS: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         DescribeClientQuotasRequest, Local, Controller, [DescribeConfigs on Cluster]
     ),
@@ -22,11 +24,13 @@ pub(crate) const CLIENT_QUOTAS: Api = Api {
 };
 
 pub(crate) const SCRAM_CREDENTIALS: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(ScramRequest, Local, Controller, [Describe on Cluster], scram_error),
     handle: |exchange, frame| query(exchange, frame, Image::describe_scram_credentials),
 };
 
 pub(crate) const CONFIG_RESOURCES: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ListConfigResourcesRequest, Local, Controller, [DescribeConfigs on Cluster]
     ),

@@ -4,6 +4,7 @@ use acl::Operation::{IdempotentWrite, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
 use acl::{Access, CLUSTER_NAME};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use network::{Counter, descriptor};
 use protocol::{
@@ -11,12 +12,12 @@ use protocol::{
 };
 use txn::{InitProducerId, Producer, Request};
 
-use crate::audit;
 use crate::transactions::{allocate_producer_id, fencing_error, request_producer};
 
 const PRODUCER_FENCED_FIRST_VERSION: i16 = 4;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         InitProducerIdRequest, Coordinator, Group,
         [IdempotentWrite on Cluster, Write on Topic, Write on TransactionalId],

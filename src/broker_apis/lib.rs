@@ -10,7 +10,6 @@ mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
-mod audit;
 mod authenticated;
 mod consumer_groups;
 mod delete_records;

@@ -4,6 +4,7 @@ use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex, millis};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
@@ -26,6 +27,7 @@ const LEADER_EPOCH_FIRST_VERSION: i16 = 4;
 const NOT_AVAILABLE_FIRST_VERSION: i16 = 5;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ListOffsetsRequest, Partitions, Query,
         [Describe on Topic, ClusterAction on Cluster], error_response

@@ -4,6 +4,7 @@ use acl::Operation::Describe;
 use acl::Resource::TransactionalId;
 use broker_replicas::topics::TRANSACTIONS_TOPIC;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use network::descriptor;
@@ -16,6 +17,7 @@ use crate::listing::respond_filtered;
 use crate::transactions::route_to;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ListTransactionsRequest, Coordinator, Query, [Describe on TransactionalId]
     )

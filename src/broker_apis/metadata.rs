@@ -10,6 +10,7 @@ use acl::{Access, Resource};
 use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
@@ -33,6 +34,7 @@ const ROWS_PER_ELEMENT: usize = 4;
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         MetadataRequest, Local, Query,
         [Describe on Topic, Create on Topic, Create on Cluster], error_response

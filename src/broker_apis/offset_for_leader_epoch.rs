@@ -4,6 +4,7 @@ use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
@@ -14,6 +15,7 @@ use protocol::{
 use shard_messages::{EpochEnd, FindEpochEnd};
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         OffsetForLeaderEpochRequest, Partitions, Query,
         [Describe on Topic, ClusterAction on Cluster], error_response

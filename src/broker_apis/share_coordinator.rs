@@ -6,6 +6,7 @@ use std::vec::IntoIter;
 use base::{PartitionIndex, TopicId};
 use broker_services::share::state_partition;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::{Route, fan_out};
 use broker_shard::handlers::stages::next_stage;
@@ -27,6 +28,7 @@ type Rows = Vec<((TopicId, PartitionIndex), Response)>;
 macro_rules! api {
     ($request:ty) => {
         Api {
+            audit: Audit::Exempt,
             descriptor: descriptor!(
                 $request, Coordinator, ShareState, [ClusterAction on Cluster], error_response
             ),

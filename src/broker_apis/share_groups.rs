@@ -3,6 +3,7 @@
 
 use acl::{Operation, Resource};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
 use network::descriptor;
@@ -18,12 +19,12 @@ use protocol::{
 };
 use shard_messages::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 
-use crate::audit;
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};
 use crate::group_routing::send_to_group;
 
 pub(crate) const HEARTBEAT: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ShareGroupHeartbeatRequest, Coordinator, Heartbeat, [Read on Group, Describe on Topic]
     ),
@@ -31,6 +32,7 @@ pub(crate) const HEARTBEAT: Api = Api {
 };
 
 pub(crate) const DESCRIBE: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ShareGroupDescribeRequest, Coordinator, Query,
         [Describe on Group, Describe on Topic],
@@ -41,6 +43,7 @@ pub(crate) const DESCRIBE: Api = Api {
 };
 
 pub(crate) const ALTER_OFFSETS: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         AlterShareGroupOffsetsRequest, Coordinator, Group, [Read on Group, Read on Topic]
     ),
@@ -48,6 +51,7 @@ pub(crate) const ALTER_OFFSETS: Api = Api {
 };
 
 pub(crate) const DELETE_OFFSETS: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         DeleteShareGroupOffsetsRequest, Coordinator, Group, [Delete on Group, Read on Topic]
     ),

@@ -4,6 +4,7 @@ use acl::{Operation, Resource};
 use base::millis;
 use broker_replicas::topics;
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use group::{GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
 use network::descriptor;
@@ -23,6 +24,7 @@ use crate::group_routing::send_to_group;
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub(crate) const HEARTBEAT: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         StreamsGroupHeartbeatRequest, Coordinator, Heartbeat,
         [Read on Group, Describe on Topic], with_message
@@ -31,6 +33,7 @@ pub(crate) const HEARTBEAT: Api = Api {
 };
 
 pub(crate) const DESCRIBE: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         StreamsGroupDescribeRequest, Coordinator, Query,
         [Describe on Group, Describe on Topic],

@@ -4,6 +4,7 @@ use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use group::{OffsetCommit, OffsetTransaction};
 use network::descriptor;
@@ -21,6 +22,7 @@ use crate::group_routing::{error_reply, send_to_group};
 use crate::offset_access::take_denied_commits;
 
 pub(crate) const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         TxnOffsetCommitRequest, Coordinator, Group,
         [Write on TransactionalId, Read on Group, Read on Topic],

@@ -2,6 +2,7 @@
 
 use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, Sender, descriptor};
@@ -13,9 +14,8 @@ use protocol::{
 };
 use shard_messages::WriteMarker;
 
-use crate::audit;
-
 pub(crate) const API: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         WriteTxnMarkersRequest, Partitions, Marker,
         [Alter on Cluster, ClusterAction on Cluster], error_response

@@ -14,6 +14,8 @@ pub struct Process {
     pub(crate) open_files_max: Option<f64>,
     pub(crate) disk_read_bytes: Option<f64>,
     pub(crate) disk_write_bytes: Option<f64>,
+    /// The lines that its log lacks.
+    pub dropped_log_lines: u64,
     /// The log and metadata directories that could be measured.
     pub disks: Vec<Disk>,
     /// The listeners that use TLS in either direction.

@@ -28,6 +28,9 @@ pub trait PerResource: Request {
 
     /// Adds them to the response, and removes what the client may not see.
     fn complete(response: &mut Self::Response, denied: Denied<Self::Result>, access: Access<'_>);
+
+    /// The error code and the error message of each resource.
+    fn outcomes(response: &Self::Response) -> impl Iterator<Item = (ErrorCode, &Option<Str>)>;
 }
 
 /// The results of denied resources, by ascending position in the request.
@@ -77,6 +80,10 @@ impl PerResource for CreateTopicsRequest {
         }
         denied.merge_into(&mut response.topics);
     }
+
+    fn outcomes(response: &Self::Response) -> impl Iterator<Item = (ErrorCode, &Option<Str>)> {
+        response.topics.iter().map(|it| (it.error_code, &it.error_message))
+    }
 }
 
 /// Whether the client has Create on the cluster or on the topic.
@@ -102,6 +109,10 @@ impl PerResource for DeleteTopicsRequest {
 
     fn complete(response: &mut Self::Response, denied: Denied<Self::Result>, _: Access<'_>) {
         denied.merge_into(&mut response.responses);
+    }
+
+    fn outcomes(response: &Self::Response) -> impl Iterator<Item = (ErrorCode, &Option<Str>)> {
+        response.responses.iter().map(|it| (it.error_code, &it.error_message))
     }
 }
 
@@ -147,6 +158,10 @@ impl PerResource for CreatePartitionsRequest {
     fn complete(response: &mut Self::Response, denied: Denied<Self::Result>, _: Access<'_>) {
         denied.merge_into(&mut response.results);
     }
+
+    fn outcomes(response: &Self::Response) -> impl Iterator<Item = (ErrorCode, &Option<Str>)> {
+        response.results.iter().map(|it| (it.error_code, &it.error_message))
+    }
 }
 
 /// Implements [`PerResource`] for a config API, given the operations for configs and for loggers.
@@ -173,6 +188,10 @@ macro_rules! config_api {
 
             fn complete(response: &mut Self::Response, denied: Denied<$result>, _: Access<'_>) {
                 denied.merge_into(&mut response.$results);
+            }
+
+            fn outcomes(it: &Self::Response) -> impl Iterator<Item = (ErrorCode, &Option<Str>)> {
+                it.$results.iter().map(|it| (it.error_code, &it.error_message))
             }
         }
     };

@@ -166,6 +166,7 @@ impl Observer {
             |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
         let open_files = fs::read_dir("/proc/self/fd").map(Iterator::count).ok();
         let mut process = Process::parse(read, open_files);
+        process.dropped_log_lines = crate::output::dropped_lines();
         process.disks = self.disks.latest();
         for tls::StoreStatus { listener, validity, has_reload_failed } in self.tls.statuses() {
             process.tls.push(TlsStores { listener, validity, has_reload_failed });

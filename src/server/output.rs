@@ -1,9 +1,9 @@
 //! Command output on standard output, and logging on standard error.
 
 use std::io::{IsTerminal, Write};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use base::{LogLevel, LogLevels};
+use base::{Locked, LogLevel, LogLevels};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::{JsonFields, Writer};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
@@ -68,10 +68,11 @@ pub(crate) fn start_logging_at(level: Option<LogLevel>) -> Result<(LogLevels, Fl
         error(&message);
         with_root_level(DEFAULT_LEVEL)
     });
+    let levels = with_own_audit_level(levels, &spec);
     let (filter, handle) = reload::Layer::new(loggers::filter(&levels));
     // The thread inherits the mask. If it took SIGTERM, there would be no graceful shutdown.
     let signals = Signals::block();
-    let queue = LogQueue::start(std::io::stderr());
+    let queue = LogQueue::start(std::io::stderr(), gap_line);
     drop(signals);
     let queue = queue.map_err(|error| format!("cannot start the log thread: {error}"))?;
     let queue = QUEUE.get_or_init(|| queue);
@@ -91,6 +92,38 @@ pub(crate) fn log_last(log: impl FnOnce()) {
     };
     let subscriber = tracing_subscriber::registry().with(lines(is_json() == Ok(true), writer));
     tracing::subscriber::with_default(subscriber, log);
+}
+
+/// The lines that this process has failed to log.
+pub(crate) fn dropped_lines() -> u64 {
+    QUEUE.get().map_or(0, LogQueue::dropped_lines)
+}
+
+/// A record in the log's format, whatever the log levels are.
+fn gap_line(count: u64) -> Vec<u8> {
+    #[derive(Clone, Default)]
+    struct Buffer(Arc<Locked<Vec<u8>>>);
+
+    impl Write for Buffer {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.with(|it| it.write(bytes))
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let (buffer, is_json) = (Buffer::default(), is_json() == Ok(true));
+    let writer = buffer.clone();
+    let lines = lines(is_json, BoxMakeWriter::new(move || writer.clone()));
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+        tracing::warn!(
+            target: base::AUDIT_LOGGER, count,
+            "log lines were dropped here, because standard error was too slow or failed"
+        );
+    });
+    buffer.0.with(std::mem::take)
 }
 
 fn is_json() -> Result<bool, String> {
@@ -147,6 +180,18 @@ pub(crate) fn set_log_levels(levels: &LogLevels) {
 fn with_root_level(root: LogLevel) -> LogLevels {
     let mut levels = LogLevels::new(root);
     LOGGERS.iter().for_each(|logger| levels.set(logger, None));
+    levels
+}
+
+/// A quieter root level, also a later one, must not end the audit log unnoticed. Only a level that
+/// names it does, or `off` for the whole log.
+fn with_own_audit_level(mut levels: LogLevels, spec: &str) -> LogLevels {
+    let mut parts = spec.split(',').map(|it| it.split('=').next().unwrap_or(it).trim());
+    if !parts.any(|it| it == base::AUDIT_LOGGER || it.eq_ignore_ascii_case("off")) {
+        let root = levels.level_of(LogLevels::ROOT);
+        let is_verbose = matches!(root, LogLevel::Debug | LogLevel::Trace);
+        levels.set(base::AUDIT_LOGGER, Some(if is_verbose { root } else { LogLevel::Info }));
+    }
     levels
 }
 
@@ -215,6 +260,23 @@ mod tests {
             let message = levels(spec).expect_err("no level");
             assert!(message.contains(word), "{message}");
         }
+    }
+
+    #[test]
+    fn the_audit_log_is_silenced_only_on_purpose() {
+        for (spec, expected) in [
+            ("warn", LogLevel::Info),
+            ("broker=debug", LogLevel::Info),
+            ("debug", LogLevel::Debug),
+            ("info, audit=warn", LogLevel::Warn),
+            ("off", LogLevel::Off),
+        ] {
+            let mut levels = with_own_audit_level(levels(spec).unwrap(), spec);
+            assert_eq!(levels.level_of(base::AUDIT_LOGGER), expected, "{spec}");
+            levels.set(LogLevels::ROOT, Some(LogLevel::Off));
+            assert_eq!(levels.level_of(base::AUDIT_LOGGER), expected, "{spec}");
+        }
+        assert!(String::from_utf8(gap_line(7)).unwrap().contains("dropped here"));
     }
 
     #[test]

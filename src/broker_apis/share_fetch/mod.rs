@@ -8,6 +8,7 @@ use std::sync::Arc;
 use acl::Operation;
 use base::{Instant, PartitionIndex, ShardId, SortedMap, TopicId};
 use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
@@ -33,6 +34,7 @@ const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
 
 pub(super) const FETCH: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ShareFetchRequest, Partitions, Fetch, [Read on Group, Read on Topic], with_message
     ),
@@ -41,6 +43,7 @@ pub(super) const FETCH: Api = Api {
 
 /// It has the class of ShareFetch, which keeps its connection on the shard of its session.
 pub(super) const ACKNOWLEDGE: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(
         ShareAcknowledgeRequest, Partitions, Fetch, [Read on Group, Read on Topic],
         with_message

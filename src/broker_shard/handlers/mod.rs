@@ -5,6 +5,7 @@
 //! cannot access a partition or a coordinator directly, even on its own shard.
 
 pub mod apis;
+pub mod audit;
 mod connection_notices;
 mod creation_errors;
 mod creation_queue;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use base::{Map, PartitionIndex, ShardId, TopicId};
 use broker_replicas::context::Context;
-use broker_replicas::topics::is_internal;
 use protocol::ErrorCode;
 use shard_messages::{PartitionKey, Published};
 
@@ -27,8 +26,9 @@ pub(super) struct Routes {
 /// A topic of the current image.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TopicRoute {
-    id: TopicId,
-    pub(super) is_internal: bool,
+    pub(super) id: TopicId,
+    /// Whether the cluster keeps its own state in it.
+    pub(super) is_system: bool,
     pub(super) partition_count: i32,
     /// Its index in [`Routes::owners`].
     index: usize,
@@ -62,7 +62,7 @@ impl Routes {
         let route = TopicRoute {
             id,
             partition_count,
-            is_internal: is_internal(name),
+            is_system: metadata::is_system_topic(name),
             index: self.owners.len(),
         };
         self.owners.push(Vec::new());

@@ -99,6 +99,8 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
     ] {
         out.single(&format!("process_{name}"), help, value);
     }
+    let help = "Lines that the node's log lacks, because standard error was too slow or failed.";
+    out.single("corelane_log_lines_dropped_total", help, Some(process.dropped_log_lines as f64));
 }
 
 fn shards(out: &mut Exposition, sample: &Sample) {

@@ -1,18 +1,18 @@
 //! Describes the controller's administrative changes for the audit log (decision 0098).
 //!
-//! The descriptions come from the records, so a refused or only validated request has none. They
+//! The descriptions come from the records, so a failed or only validated request has none. They
 //! are logged before the append, because a change can commit under another controller.
 
 use std::sync::Arc;
 
-use acl::{Caller, log_changes};
-use base::{LogLevels, TopicId};
+use acl::{AuditLog, Caller, log_changes};
+use base::{Instant, LogLevels, TopicId};
 use controller::Proposal;
 use controller::balancing::PLAN_RESOURCE;
 use metadata::{Image, Record, ResourceType};
 use protocol::{
-    AddRaftVoterRequest, ApiKey, ClientQuotaRecord, ConfigRecord, PartitionChangeRecord,
-    RemoveRaftVoterRequest, RequestFrame,
+    AddRaftVoterRequest, ApiKey, ClientQuotaRecord, ConfigRecord, ErrorCode, PartitionChangeRecord,
+    RemoveRaftVoterRequest, RequestFrame, Str,
 };
 
 use super::context::WriteContext;
@@ -39,6 +39,27 @@ pub(super) fn logged(cx: &WriteContext<'_>, decision: Decision) -> Decision {
         };
         slice().unwrap_or_else(|| Decision::repeat(count, Box::new(move || slice().map(Ok))))
     })
+}
+
+/// Logs the parts of one request that a topic policy has refused.
+pub(super) struct Refusals {
+    log: AuditLog,
+    now: Instant,
+    caller: Caller,
+    api: ApiKey,
+}
+
+impl Refusals {
+    pub(super) fn of(cx: &WriteContext<'_>) -> Self {
+        Self { log: cx.audit.clone(), now: cx.now.mono, caller: cx.caller(), api: cx.api }
+    }
+
+    pub(super) fn log<'a>(&self, outcomes: impl Iterator<Item = (ErrorCode, &'a Option<Str>)>) {
+        for (_, message) in outcomes.filter(|(code, _)| *code == ErrorCode::POLICY_VIOLATION) {
+            let reason = message.as_deref().unwrap_or_default();
+            self.log.log_refusal(self.now, &self.caller, self.api, reason);
+        }
+    }
 }
 
 /// Logs a request that the leader passes to raft, if it is a change of the voters.

@@ -359,10 +359,14 @@ fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult
 fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let mut proposal = Some(Proposal::no_records(Default::default()));
     let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
+    let refusals = audit::Refusals::of(cx);
     write_in_slices(cx, frame, move |params, image, request| {
-        proposal.take_if(|it| {
+        let done = proposal.take_if(|it| {
             controller::alter_partition_reassignments(params, image, request, it, limit)
-        })
+        })?;
+        let partitions = done.response.responses.iter().flat_map(|it| &it.partitions);
+        refusals.log(partitions.map(|it| (it.error_code, &it.error_message)));
+        Some(done)
     })
 }
 
@@ -498,6 +502,7 @@ fn authorized<R: PerResource>(
     let mut request: R = decode(frame)?;
     let denied = request.take_denied(cx.access(), cx.image());
     let mut proposal = handle(cx, &request);
+    audit::Refusals::of(cx).log(R::outcomes(&proposal.response));
     R::complete(&mut proposal.response, denied, cx.access());
     Ok(proposal)
 }

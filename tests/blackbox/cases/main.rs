@@ -4,6 +4,7 @@
 mod acls;
 mod addresses;
 mod admin;
+mod audit;
 mod backup;
 mod bad_input;
 mod bench;

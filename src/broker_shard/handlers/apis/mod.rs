@@ -7,6 +7,7 @@ use base::CompactSort;
 use network::ApiDescriptor;
 use protocol::{ApiKey, DecodeError, RequestFrame};
 
+use super::audit::Audit;
 use super::exchange::Exchange;
 
 /// Starts a request. A decoding error closes the connection.
@@ -15,6 +16,7 @@ pub type Handler = fn(&mut Exchange<'_>, &RequestFrame) -> Result<(), DecodeErro
 #[derive(Debug)]
 pub struct Api {
     pub descriptor: ApiDescriptor,
+    pub audit: Audit,
     pub handle: Handler,
 }
 

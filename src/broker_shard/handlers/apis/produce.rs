@@ -8,14 +8,16 @@ use acl::Resource::TransactionalId;
 use base::{PartitionIndex, Set, ShardId, TopicId};
 use broker_codecs::{Produce, TOPIC_ID_FIRST_VERSION};
 use broker_replicas::rejections::BatchSequence;
+use broker_replicas::topics::is_internal;
 use bytes::Bytes;
-use network::{Counter, RequestError, descriptor};
+use network::{Counter, RequestError, Sender, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
 use shard_messages::{AppendPartition, AppendRequest, Appended, ProducerOrigin, Transaction};
 use telemetry::TopicCounters;
 
 use super::Api;
+use crate::handlers::audit::{self, Audit};
 use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use crate::handlers::fan_out::time_out;
 use crate::handlers::leader_hints;
@@ -34,6 +36,7 @@ const ABORTABLE_FIRST_VERSION: i16 = 11;
 const TRANSACTION_V2_FIRST_VERSION: i16 = 12;
 
 pub const API: Api = Api {
+    audit: Audit::Logged,
     descriptor: descriptor!(
         ProduceRequest, Partitions, Produce,
         [Write on Topic, Write on TransactionalId], error_response
@@ -99,8 +102,8 @@ impl PendingProduce {
                 Some(refused) => Err(refused.error),
                 None => find_topic(exchange, name, topic.id, version),
             };
-            let is_reserved = found.is_ok_and(|it| it.is_internal)
-                && frame.client_id.as_deref() != Some(ADMIN_CLIENT_ID);
+            let is_reserved = found
+                .is_ok_and(|it| it.is_system && !admit_to_system_topic(exchange, frame, it.id));
             for (index, records) in partitions.by_ref().take(topic.partition_count) {
                 let (index, records) = (PartitionIndex(*index), records.take());
                 let place = found.and_then(|it| {
@@ -173,6 +176,19 @@ impl PendingProduce {
             exchange.respond::<ProduceRequest>(&response);
         }
     }
+}
+
+/// Whether a client may write to a topic with the cluster's own state. That is audited, because
+/// such a record can delete remote segments, or change a group's offsets.
+#[cold]
+fn admit_to_system_topic(exchange: &mut Exchange<'_>, frame: &RequestFrame, id: TopicId) -> bool {
+    let Some(name) = exchange.cx.topic_name(id).map(|it| it.to_string()) else { return false };
+    let is_admitted = !is_internal(&name) || frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+    // Kafka's brokers write the metadata of their remote segments as clients.
+    if is_admitted && exchange.sender() != Sender::Broker && audit::is_notable(exchange, id) {
+        audit::log_possible(exchange, [format!("write records to {name}")]);
+    }
+    is_admitted
 }
 
 fn count_batches(exchange: &mut Exchange<'_>, request: &Produce) {

@@ -23,6 +23,7 @@ use shard_messages::{FetchMode, FetchSource, Fetched, PartitionKey, ReadCause};
 
 use self::caller::{Caller, is_kafka_broker};
 use super::Api;
+use crate::handlers::audit::Audit;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
 use crate::handlers::pending_fetch::{Delivery, StreamedFetch, Wait};
@@ -35,6 +36,7 @@ const SESSIONS_FIRST_VERSION: i16 = 7;
 const READ_COMMITTED: i8 = 1;
 
 pub const API: Api = Api {
+    audit: Audit::Exempt,
     descriptor: descriptor!(FetchRequest, Partitions, Fetch, [Read on Topic], error_response)
         .used_by_nodes()
         .decoded_in_place(),

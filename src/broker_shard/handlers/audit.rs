@@ -4,15 +4,26 @@
 
 use std::hash::Hash;
 
-use broker_shard::handlers::exchange::Exchange;
+use super::exchange::Exchange;
+
+/// What the audit log says about an API. Every entry of the API table must choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audit {
+    /// Nothing, because it only reads, or changes only what belongs to the sender.
+    Exempt,
+    /// Its handler logs its changes with this module. A black-box test requires a line of each.
+    Logged,
+    /// The controller logs its changes, as for all forwarded APIs.
+    ByController,
+}
 
 /// Logs changes with the request's principal and address.
-pub(crate) fn log(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
+pub fn log(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
     acl::log_changes(&exchange.caller(), exchange.request().api.key, &mut changes.into_iter());
 }
 
 /// Logs that a group's offsets in these topics are reset or deleted. Omits unknown topics.
-pub(crate) fn log_offsets<'a>(
+pub fn log_offsets<'a>(
     exchange: &Exchange<'_>,
     verb: &str,
     group: &str,
@@ -23,16 +34,22 @@ pub(crate) fn log_offsets<'a>(
     log(exchange, topics.iter().map(|it| format!("{verb} offsets of group {group:.255} in {it}")));
 }
 
+/// Logs that a policy has refused a change.
+pub fn log_refusal(exchange: &Exchange<'_>, reason: &str) {
+    let (now, api) = (exchange.cx.now.mono, exchange.request().api.key);
+    exchange.caches.audit.log_refusal(now, &exchange.caller(), api, reason);
+}
+
 /// Whether to [log](log_possible) a request that applications or Kafka's brokers also send, because
 /// the connection has not yet repeated it for this subject.
-pub(crate) fn is_notable(exchange: &mut Exchange<'_>, subject: impl Hash) -> bool {
+pub fn is_notable(exchange: &mut Exchange<'_>, subject: impl Hash) -> bool {
     let request = exchange.request();
     let subject = (request.client.address, request.socket, subject);
     is_from_tool(exchange) || exchange.caches.possible_changes.admit(exchange.cx.now.mono, subject)
 }
 
 /// Logs the [notable](is_notable) changes of a request that need not be an administrator's.
-pub(crate) fn log_possible(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
+pub fn log_possible(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
     if is_from_tool(exchange) {
         return log(exchange, changes);
     }
