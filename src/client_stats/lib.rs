@@ -19,7 +19,7 @@ mod windows;
 
 pub use counts::{Counter, Counts};
 pub use interval::{BusyClient, ClientInterval, ThrottledClient};
-pub use name::{ClientName, software};
+pub use name::{ClientName, pattern, software};
 pub use page::{Page, PageRequest, Row};
 pub use shard::{Handle, INTERVAL, ShardClients};
 pub use summary::{ClientGroup, Dimension, Order, Selection, Summary};

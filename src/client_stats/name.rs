@@ -66,7 +66,7 @@ fn shortened(text: &str, bytes_max: usize) -> Box<str> {
 }
 
 /// A client id with `*` in place of each decimal number, UUID and long hexadecimal word.
-pub(crate) fn pattern(mut rest: &str) -> String {
+pub fn pattern(mut rest: &str) -> String {
     let (mut pattern, mut starts_word) = (String::with_capacity(rest.len()), true);
     while let Some(next) = rest.chars().next() {
         let number = number_length(rest.as_bytes(), starts_word);

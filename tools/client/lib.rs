@@ -20,6 +20,7 @@ pub mod error;
 pub mod frame;
 mod groups;
 mod idempotence;
+mod keys;
 mod librdkafka;
 mod member;
 mod partitioner;

@@ -8,6 +8,7 @@ use config::Pairs;
 use login::providers::{self, Environment};
 
 use crate::error::{Error, Result, fatal};
+use crate::keys;
 use crate::librdkafka::{self, BROKER_LIST, LITERAL_KEYS};
 use crate::transport::ClientSettings;
 
@@ -101,16 +102,7 @@ impl PropertiesFile {
             Some(error) => warnings.push(format!("Warning: {error}, so it is used as written")),
             None => {}
         }
-        let is_used = |key: &String| {
-            is_setting(key) || key == BOOTSTRAP_SERVERS || key.starts_with(PROVIDERS)
-        };
-        // Keys are not printed: a broken continuation line turns a secret into one.
-        if !pairs.keys().all(is_used) {
-            warnings.push(format!(
-                "Warning: only {BOOTSTRAP_SERVERS}, {PROVIDERS}, security.protocol, ssl.*, sasl.* \
-                 and client.id take effect"
-            ));
-        }
+        warnings.extend(keys::check(pairs).map_err(fatal)?);
         let bootstrap = resolved.remove(BOOTSTRAP_SERVERS).filter(|it| !it.trim().is_empty());
         let java = librdkafka::translate(resolved).map_err(fatal)?;
         let settings = ClientSettings::from_properties(&java.pairs)

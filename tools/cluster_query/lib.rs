@@ -35,10 +35,12 @@ pub use collector::Collector;
 pub use configs::topic_configs;
 pub use groups::{describe_group, describe_groups, list_groups};
 pub use logs::{log_offsets, tiers};
-pub use node::{MIN_ISR, NodeState, is_full, log_dir, log_dirs, node_configs};
+pub use node::{MIN_ISR, NodeState, is_full, log_dir, log_dirs, node_configs, release};
 pub use quorum::Quorum;
 pub use recent_spikes::RecentSpikes;
 pub use round::{Endpoint, Target};
 pub use search::Searches;
-pub use survey::{Scope, Survey, ongoing, read_topic_configs, registered_brokers, replication};
+pub use survey::{
+    BROKERS_AT_ONCE, Scope, Survey, ongoing, read_topic_configs, registered_brokers, replication,
+};
 pub use transactions::{describe_transaction, list_transactions};

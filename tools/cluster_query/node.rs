@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use client::error::{check, single};
 use client::session::{Partition, by_topic};
-use client::{Client, ConfigResource, ErrorKind, Result, requests};
+use client::{Client, ConfigResource, ErrorKind, Result, Software, requests};
 use cluster_state::LogDir;
 use protocol::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use protocol::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::extensions::FULL_DIRECTORY_TAG;
+use protocol::node_facts::Release;
 use protocol::repair::LogCondition;
 use protocol::{
     ApiVersionsResponse, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode, MetadataRequest,
@@ -71,6 +72,19 @@ pub fn log_dirs(
         check(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, &None)?;
     }
     Ok(response.results)
+}
+
+/// A broker's release as one word, such as `0.5.0`, `before-0.5.0` or `Kafka-4.4`.
+pub fn release(client: &mut Client) -> Result<String> {
+    let software = Software::detect(&client.api_versions()?);
+    if software != Software::Corelane {
+        return Ok(software.to_string().replace(',', "").replace(' ', "-"));
+    }
+    let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+    Release::default().write(&mut request.unknown_tags);
+    let response = client.call(&request)?;
+    check(response.error_code, &None)?;
+    Ok(Release::read(&response.unknown_tags).map_or("before-0.5.0".into(), |it| it.0.to_string()))
 }
 
 /// Whether a directory takes no records for lack of space. Kafka has no such state, and takes the

@@ -15,7 +15,7 @@ use crate::quorum::Quorum;
 
 const TOPICS_PER_REQUEST: usize = 500;
 /// Bounds the threads that query brokers.
-const BROKERS_AT_ONCE: usize = 64;
+pub const BROKERS_AT_ONCE: usize = 64;
 /// `ConfigSource.TOPIC_CONFIG`.
 const TOPIC_SOURCE: i8 = 1;
 

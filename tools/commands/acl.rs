@@ -10,10 +10,12 @@ use protocol::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse, Str,
 };
 
+use crate::coverage::Candidates;
 use crate::error::{check, fatal, omitted};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{Route, Session};
+use crate::terminal;
 
 /// The protocol's code that matches every value. The names below have the codes after it.
 const ANY: i8 = 1;
@@ -108,10 +110,16 @@ struct Acl {
 impl Action {
     pub(crate) fn run(&self, session: &mut Session) -> Result<Report> {
         match self {
-            Self::Create { selector, dry_run: true } => {
-                Ok(plan::unapplied(table(&selector.expand())))
+            Self::Create { selector, dry_run } => {
+                // The new ACLs may hide their resources from this principal.
+                let (acls, coverage) = (selector.expand(), selector.coverage(session));
+                let report = match dry_run {
+                    true => plan::unapplied(table(&acls)),
+                    false => create(session, &acls)?,
+                };
+                coverage.iter().for_each(|line| terminal::note(line));
+                Ok(report)
             }
-            Self::Create { selector, .. } => create(session, &selector.expand()),
             Self::List(selector) => Ok(table(&selector.find(session, ANY)?).into()),
             Self::Delete { selector, confirmation, .. } => {
                 // A prefixed ACL with the same name also governs other resources.
@@ -152,6 +160,38 @@ impl Selector {
             }
         }
         acls
+    }
+
+    /// A line for each topic, group and transactional id that new ACLs name.
+    fn coverage(&self, session: &Session) -> Vec<String> {
+        let is_prefixed = self.pattern.as_deref() == Some("prefixed");
+        let kinds: [(_, fn(&Session) -> _); 3] = [
+            (&self.topic, Candidates::topics),
+            (&self.group, Candidates::groups),
+            (&self.transactional_id, Candidates::transactional_ids),
+        ];
+        let mut lines = Vec::new();
+        for (names, list) in kinds.into_iter().filter(|(names, _)| !names.is_empty()) {
+            let candidates = list(session);
+            lines.extend(names.iter().map(|name| {
+                let hint = match name.contains('*') && (is_prefixed || name != "*") {
+                    true => {
+                        " A * is a wildcard only on its own. For a prefix, omit it and pass \
+                             --pattern prefixed."
+                    }
+                    false => "",
+                };
+                candidates.describe(
+                    &format!("the ACL on {name:?}"),
+                    hint,
+                    &|it| match is_prefixed {
+                        true => it.starts_with(name),
+                        false => name == "*" || it == name,
+                    },
+                )
+            }));
+        }
+        lines
     }
 
     /// The existing ACLs that match.

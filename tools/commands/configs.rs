@@ -47,6 +47,10 @@ impl Changes {
         Self { set, delete, dry_run: false, yes: true }
     }
 
+    pub(crate) fn new_values(&self) -> &[Pair] {
+        &self.set
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.set.is_empty() && self.delete.is_empty()
     }

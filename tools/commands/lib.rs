@@ -17,6 +17,7 @@ mod cluster;
 mod commits;
 mod configs;
 mod consume;
+mod coverage;
 mod escape;
 mod group;
 mod log_dirs;

@@ -1,8 +1,11 @@
 //! `corelane quota`.
 
+use std::net::IpAddr;
+
 use base::SortedMap;
 use clap::{ArgGroup, Args, Subcommand};
 use client::Result;
+use client_stats::{ClientGroup, pattern};
 use protocol::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use protocol::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, DescribeClientQuotasResponse, Str,
@@ -10,6 +13,7 @@ use protocol::{
 };
 use serde_json::Value;
 
+use crate::coverage::Candidates;
 use crate::error::{check, fatal, single};
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
@@ -99,6 +103,11 @@ impl Action {
                     limits.iter().map(|(key, it)| ((entity.clone(), key.as_str().into()), *it));
                 let quotas = quotas.collect();
                 alter(session, &entity, &quotas, false, *dry_run)?;
+                if let Some(clients) = Candidates::clients(session) {
+                    terminal::note(
+                        &clients.describe("the quota's entity", &|it| selector.names(it)),
+                    );
+                }
                 let table = table(&quotas);
                 Ok(if *dry_run { plan::unapplied(table) } else { plan::all_applied(table, "set") })
             }
@@ -128,6 +137,16 @@ impl Action {
 }
 
 impl Selector {
+    /// Brokers count the client ids that differ only by numbers together.
+    fn names(&self, client: &ClientGroup) -> bool {
+        let [principal, id, host] = client.names().map(Option::unwrap_or_default);
+        let is_id =
+            |it: &String| it == id || (id.contains('*') && !it.contains('*') && pattern(it) == id);
+        self.user.as_deref().is_none_or(|it| principal.strip_prefix("User:") == Some(it))
+            && self.client_id.as_ref().is_none_or(is_id)
+            && self.ip.as_ref().is_none_or(|it| it.parse::<IpAddr>().ok() == host.parse().ok())
+    }
+
     fn entity(&self) -> Entity {
         let parts = [
             (&self.user, self.default_user),

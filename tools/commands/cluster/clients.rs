@@ -5,13 +5,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Result;
 use client::error::{fatal, is_denied, unavailable};
 use client_stats::{ClientGroup, Counter, Dimension, Order, Page, Selection, Summary, Window};
+use cluster_query::BROKERS_AT_ONCE;
 use serde_json::Value;
 
 use crate::report::{Report, Table, row};
 use crate::session::Session;
 
-/// Bounds the threads that query brokers.
-const BROKERS_AT_ONCE: usize = 64;
 /// In the order of [`Dimension::NAMED`].
 const NAME_COLUMNS: [&str; 3] = ["principal", "client_id", "host"];
 const COLUMNS: &str = "requests_per_second top_apis in_bytes_per_second out_bytes_per_second \

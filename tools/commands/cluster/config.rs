@@ -1,13 +1,15 @@
 //! `cluster config`.
 
 use clap::Args;
-use client::{ConfigResource, Result};
+use client::{ConfigResource, Result, Software};
+use config::policy::{self, Policies};
 
 use crate::configs::{self, Changes};
+use crate::coverage::Candidates;
 use crate::error::fatal;
-use crate::plan;
-use crate::report::Report;
+use crate::report::{Report, row};
 use crate::session::Session;
+use crate::{plan, terminal};
 
 #[derive(Debug, Args)]
 pub(crate) struct Config {
@@ -48,11 +50,36 @@ impl Config {
             self.changes.reject_unknown_keys(&first_broker(session)?.1)?;
         }
         let table = self.changes.apply(session, resource)?;
+        self.note_effects(session);
         Ok(if self.changes.dry_run {
             plan::unapplied(table)
         } else {
             plan::all_applied(table, "altered")
         })
+    }
+
+    /// Says what each new policy covers, and which new values nothing will apply.
+    fn note_effects(&self, session: &mut Session) {
+        let is_corelane = runs_corelane(session, self.broker);
+        for (key, value) in self.changes.new_values() {
+            let is_ignored = match self.group {
+                Some(_) => config::is_ignored_for_groups(key),
+                None => config::is_ignored_for_brokers(key, true),
+            };
+            if is_corelane == Some(true) && is_ignored {
+                terminal::note(&format!("Warning: Corelane stores {key}, but ignores it."));
+            }
+            let Some(name) = key.strip_prefix(policy::KEY_PREFIX) else { continue };
+            if is_corelane == Some(false) {
+                terminal::note("Warning: Kafka stores topic policies, but does not enforce them.");
+            }
+            let policies = Policies::read([(key, value)]);
+            let hint = " Patterns are not regular expressions: * matches any characters, and a \
+                        dot matches only a dot.";
+            let covers = |topic: &str| !policies.names_for(topic).is_empty();
+            let topics = Candidates::topics(session);
+            terminal::note(&topics.describe(&format!("the policy {name:?}"), hint, &covers));
+        }
     }
 
     fn show(&self, session: &mut Session, resource: ConfigResource<'_>) -> Result<Report> {
@@ -70,7 +97,32 @@ impl Config {
             return Err(fatal(format!("config {key:?} {state}")));
         }
         configs.retain(|name, _| self.keys.is_empty() || self.keys.iter().any(|it| **name == **it));
-        let mut report = Report::from(configs::table(&configs, self.all || !self.keys.is_empty()));
+        if !self.all && self.keys.is_empty() {
+            configs.retain(|_, it| configs::source(it) != "default");
+        }
+        let is_corelane = runs_corelane(session, broker) == Some(true);
+        let ignored = Vec::from_iter(configs.values().map(|it| match configs::source(it) {
+            _ if !is_corelane => false,
+            _ if self.group.is_some() => config::is_ignored_for_groups(&it.name),
+            "broker" | "cluster" => config::is_ignored_for_brokers(&it.name, true),
+            _ => config::is_ignored_for_brokers(&it.name, false),
+        }));
+        let set =
+            configs.values().zip(&ignored).filter(|it| *it.1 && configs::source(it.0) != "default");
+        let names = Vec::from_iter(set.map(|(it, _)| &*it.name));
+        if !names.is_empty() {
+            let hint = match names.iter().any(|it| policy::is_key(it)) {
+                true => " A policy applies only if it is set with --set.",
+                false => "",
+            };
+            terminal::note(&format!(
+                "Warning: these configs are ignored: {}.{hint}",
+                names.join(", ")
+            ));
+        }
+        let mut table = configs::table(&configs, true);
+        table.extend("ignored", &|index| row![ignored[index]]);
+        let mut report = Report::from(table);
         report.field("broker", broker);
         Ok(report)
     }
@@ -78,8 +130,19 @@ impl Config {
 
 /// The effective configs of the first reachable broker.
 fn first_broker(session: &mut Session) -> Result<(i32, configs::Configs)> {
-    let brokers = session.broker_ids();
-    let reachable = brokers.iter().find(|id| session.connections.is_reachable(**id));
-    let id = *reachable.unwrap_or(&brokers[0]);
+    let id = first_reachable(session);
     Ok((id, configs::describe(session, ConfigResource::Broker(id))?))
+}
+
+fn first_reachable(session: &mut Session) -> i32 {
+    let brokers = session.broker_ids();
+    *brokers.iter().find(|id| session.connections.is_reachable(**id)).unwrap_or(&brokers[0])
+}
+
+/// Asks this broker or the first reachable one, once.
+fn runs_corelane(session: &mut Session, broker: Option<i32>) -> Option<bool> {
+    let id = broker.unwrap_or_else(|| first_reachable(session));
+    let versions = session.connections.on_each(&[id], &|_, client| client.api_versions());
+    let (_, versions) = versions.into_iter().next()?;
+    Some(Software::detect(&versions.ok()?) == Software::Corelane)
 }

@@ -2,7 +2,7 @@
 
 use base::SortedMap;
 use client::Result;
-use cluster_query::{Quorum, Scope, Survey};
+use cluster_query::{BROKERS_AT_ONCE, Quorum, Scope, Survey};
 use cluster_state::{BrokerHealth, Condition, Health};
 
 use super::offline::Offline;
@@ -23,7 +23,8 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
         terminal::note(&format!("Warning: writes may be refused; cannot read {config}: {error}"));
     }
     // It does not affect the health, so a principal that may not read it misses nothing.
-    for id in records::maintenance(session).unwrap_or_default().keys() {
+    let maintenance = records::maintenance(session).ok();
+    for id in maintenance.iter().flat_map(SortedMap::keys) {
         terminal::note(&format!("Broker {id} is in maintenance; see `cluster maintenance end`."));
     }
     let controller = survey.quorum.iter().flatten().map(|it| it.state.leader_id).next();
@@ -34,7 +35,13 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
         problems.push(row![it.severity().name(), &*it.message]);
     }
     let offline = Offline::find(&survey.metadata, &|_| controller.is_some()).replicas(session);
-    let mut report = Report::from(brokers(&survey)).with(problems).with(offline);
+    let (mut brokers, releases) = (brokers(&survey), releases(session, &survey));
+    let ids = Vec::from_iter(survey.nodes.brokers.keys());
+    brokers.extend("release | maintenance", &|index| {
+        let id = ids[index];
+        row![releases.get(id).cloned(), maintenance.as_ref().map(|it| it.contains_key(id))]
+    });
+    let mut report = Report::from(brokers).with(problems).with(offline);
     report.exit_status = match assessment.health() {
         Health::Healthy => 0,
         Health::Degraded => 3,
@@ -50,6 +57,17 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     report.field("under_replicated", assessment.count(Condition::UnderReplicated));
     report.field("reassigning", controller.map(|_| moving).transpose()?);
     Ok(report)
+}
+
+/// Asks only the brokers that have just responded, so that a silent one costs no second timeout.
+fn releases(session: &mut Session, survey: &Survey) -> SortedMap<i32, String> {
+    let up = survey.nodes.brokers.iter().filter(|it| matches!(it.1, BrokerHealth::Up(_)));
+    let (ids, mut releases) = (Vec::from_iter(up.map(|(id, _)| *id)), SortedMap::new());
+    for ids in ids.chunks(BROKERS_AT_ONCE) {
+        let results = session.connections.on_each(ids, &|_, it| cluster_query::release(it));
+        releases.extend(results.into_iter().filter_map(|(id, it)| Some((id, it.ok()?))));
+    }
+    releases
 }
 
 /// A denial says nothing about the cluster's health.

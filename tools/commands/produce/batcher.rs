@@ -75,13 +75,29 @@ impl Batcher {
         }
     }
 
-    pub(super) fn append(&mut self, record: &NewRecord<'_>) {
-        let builder = self.open[self.partitioner.partition(record.key)]
-            .get_or_insert_with(|| BatchBuilder::new(Offset(0), Compression::None));
+    /// The partition that a record with this key gets.
+    pub(super) fn partition(&self, key: Option<&[u8]>) -> usize {
+        self.partitioner.partition(key)
+    }
+
+    /// Whether the user has chosen one partition for all records.
+    pub(super) fn is_fixed(&self) -> bool {
+        self.partitioner.fixed.is_some()
+    }
+
+    pub(super) fn partition_count(&self) -> usize {
+        self.open.len()
+    }
+
+    /// `partition` must exist. It overrides the partitioner.
+    pub(super) fn append(&mut self, record: &NewRecord<'_>, partition: Option<usize>) {
+        let index = partition.unwrap_or_else(|| self.partition(record.key));
+        let builder =
+            self.open[index].get_or_insert_with(|| BatchBuilder::new(Offset(0), Compression::None));
         let bytes = builder.record_bytes(record);
         if builder.plain_bytes() + bytes > self.batch_bytes_max && builder.record_count() > 0 {
             self.flush();
-            return self.append(record);
+            return self.append(record, partition);
         }
         builder.append(record);
         self.open_bytes += bytes;
@@ -128,7 +144,7 @@ mod tests {
         let producer = Some((ProducerId(1), ProducerEpoch(0)));
         let mut batcher = Batcher::new(partitioner, producer, Codec::Lz4, 350, queue);
         for size in [100, 100, 100, 1_000, 100] {
-            batcher.append(&NewRecord { value: Some(&vec![0; size]), ..Default::default() });
+            batcher.append(&NewRecord { value: Some(&vec![0; size]), ..Default::default() }, None);
         }
         batcher.flush();
         let batches = rounds.try_iter().flatten().map(|(partition, batch)| {

@@ -17,6 +17,8 @@ use text_file::UTF8_MARK;
 use super::batcher::Batcher;
 use crate::error::fatal;
 use crate::parse::{self, Pair};
+use crate::report::counted;
+use crate::terminal;
 
 const READ_BYTES: usize = 256 << 10;
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -24,6 +26,10 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 /// So do shorter pauses of this total length, which bounds the delay of a trickling input.
 const PAUSES_MAX: Duration = Duration::from_millis(100);
+/// The JSON fields of records and headers, and those that only records have.
+const FIELDS: &[&str] = &["key", "key_base64", "value", "value_base64"];
+const RECORD_FIELDS: &[&str] = &["topic", "partition", "offset", "timestamp", "headers"];
+const UNKNOWN_FIELDS_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct LineFormat {
@@ -42,17 +48,55 @@ pub(super) struct LineFormat {
     /// Read each line as a record in the format of `consume --json`.
     #[arg(long, conflicts_with_all = ["key", "key_separator", "null_marker"])]
     from_json: bool,
+    /// Write each record to the partition that its JSON names.
+    #[arg(long, requires = "from_json", conflicts_with = "partition")]
+    keep_partition: bool,
 }
 
 /// Appends every line of standard input, up to the first invalid one. A file or JSON may start with
 /// a byte order mark. Other input from a pipe is taken as exact bytes.
 pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
-    let (stdin, parser) = (io::stdin(), Parser::new(format));
+    let (mut parser, mut moved) = (Parser::new(format), 0);
+    let result = read_lines(format.from_json, batcher, &mut |batcher, line, now_ms| {
+        parser.parse(line, now_ms, &mut |record, origin| {
+            let kept =
+                format.keep_partition.then(|| kept_partition(batcher, origin)).transpose()?;
+            let is_free = kept.is_none() && !batcher.is_fixed();
+            moved += usize::from(
+                is_free && origin.is_some_and(|it| it != batcher.partition(record.key)),
+            );
+            batcher.append(record, kept);
+            Ok(())
+        })
+    });
+    if moved > 0 {
+        terminal::note(&format!(
+            "Warning: {} went to another partition than the input names; --keep-partition prevents \
+             that.",
+            counted(moved, "record")
+        ));
+    }
+    result
+}
+
+fn kept_partition(batcher: &Batcher, origin: Option<usize>) -> Result<usize> {
+    match origin {
+        Some(index) if index < batcher.partition_count() => Ok(index),
+        Some(index) => Err(fatal(format!("the topic has no partition {index}"))),
+        None => Err(fatal("--keep-partition needs a \"partition\" in each record")),
+    }
+}
+
+/// Takes a line and the current time.
+type OnLine<'a> = &'a mut dyn FnMut(&mut Batcher, &[u8], i64) -> Result<()>;
+
+fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'_>) -> Result<()> {
+    let (stdin, mut line_end) = (io::stdin(), b'\n');
     let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
     let mut pauses = Duration::ZERO;
-    let mut may_have_mark = format.from_json
-        || fstat(&stdin)
-            .is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile);
+    let is_file =
+        fstat(&stdin).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile);
+    let mut may_have_mark = is_json || is_file;
     loop {
         let mut readable = [PollFd::new(&stdin, PollFlags::IN)];
         let started = Instant::now();
@@ -69,19 +113,28 @@ pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
         let now_ms = parse::now_ms();
         let mut append = |line: &[u8]| {
             number += 1;
-            let result = parser.parse(line, now_ms, &mut |record| batcher.append(record));
-            result.map_err(|error| error.context(format!("line {number}")))
+            on_line(batcher, line, now_ms).map_err(|error| error.context(format!("line {number}")))
         };
         if count == 0 {
+            if !is_json && has_only_carriage_returns(&buffer[..filled]) {
+                terminal::note(
+                    "Warning: the last record has carriage returns, which end no line in a pipe.",
+                );
+            }
             return if filled == 0 { Ok(()) } else { append(&buffer[..filled]) };
         }
         let first = if std::mem::take(&mut may_have_mark) { &buffer[..count] } else { &[] };
         if text_file::has_utf16_mark(first) {
-            let text = text_file::decode_stream(first.chain(stdin.lock())).map_err(unreadable)?;
-            return text.split(b'\n').try_for_each(|line| append(&line.map_err(unreadable)?));
+            let mut text =
+                text_file::decode_stream(first.chain(stdin.lock())).map_err(unreadable)?;
+            let line_end = line_end_of(text.fill_buf().map_err(unreadable)?);
+            return text.split(line_end).try_for_each(|line| append(&line.map_err(unreadable)?));
+        }
+        if is_file && !first.is_empty() {
+            line_end = line_end_of(first);
         }
         let mut start = if first.starts_with(UTF8_MARK) { UTF8_MARK.len() } else { 0 };
-        for newline in memchr::memchr_iter(b'\n', &buffer[filled..filled + count]) {
+        for newline in memchr::memchr_iter(line_end, &buffer[filled..filled + count]) {
             append(&buffer[start..filled + newline])?;
             start = filled + newline + 1;
         }
@@ -95,11 +148,22 @@ pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
     }
 }
 
+/// The byte that ends the lines of a file with this beginning.
+fn line_end_of(start: &[u8]) -> u8 {
+    if has_only_carriage_returns(start) { b'\r' } else { b'\n' }
+}
+
+/// A final one does not count, because a line feed may follow it.
+fn has_only_carriage_returns(text: &[u8]) -> bool {
+    !text.contains(&b'\n') && text.split_last().is_some_and(|(_, rest)| rest.contains(&b'\r'))
+}
+
 fn unreadable(error: impl std::fmt::Display) -> client::Error {
     fatal(format!("cannot read standard input: {error}"))
 }
 
-type Emit<'a> = &'a mut dyn FnMut(&NewRecord<'_>);
+/// Takes a record, and the partition that the input names.
+type Emit<'a> = &'a mut dyn FnMut(&NewRecord<'_>, Option<usize>) -> Result<()>;
 
 struct Parser<'a> {
     key: Option<&'a [u8]>,
@@ -107,6 +171,8 @@ struct Parser<'a> {
     null_marker: Option<&'a [u8]>,
     headers: Vec<RecordHeader<'a>>,
     is_json: bool,
+    /// The JSON fields that a warning has named.
+    unknown_fields: Vec<String>,
 }
 
 impl<'a> Parser<'a> {
@@ -121,27 +187,30 @@ impl<'a> Parser<'a> {
             null_marker: format.null_marker.as_deref().map(str::as_bytes),
             headers: format.header.iter().map(header).collect(),
             is_json: format.from_json,
+            unknown_fields: Vec::new(),
         }
     }
 
-    fn parse(&self, line: &[u8], timestamp: i64, emit: Emit<'_>) -> Result<()> {
+    fn parse(&mut self, line: &[u8], timestamp: i64, emit: Emit<'_>) -> Result<()> {
         if self.is_json {
             return self.parse_json(line, timestamp, emit);
         }
         let line = if let [line @ .., b'\r'] = line { line } else { line };
         let (mut key, mut value) = (self.key, Some(line));
         if let Some(separator) = &self.separator {
+            if line.is_empty() {
+                return Ok(());
+            }
             let at = separator.find(line).ok_or_else(|| fatal("the key separator is missing"))?;
             (key, value) = (Some(&line[..at]), Some(&line[at + separator.needle().len()..]));
         }
         if let Some(marker) = self.null_marker {
             (key, value) = (key.filter(|it| *it != marker), value.filter(|it| *it != marker));
         }
-        emit(&NewRecord { timestamp, key, value, headers: &self.headers });
-        Ok(())
+        emit(&NewRecord { timestamp, key, value, headers: &self.headers }, None)
     }
 
-    fn parse_json(&self, line: &[u8], now_ms: i64, emit: Emit<'_>) -> Result<()> {
+    fn parse_json(&mut self, line: &[u8], now_ms: i64, emit: Emit<'_>) -> Result<()> {
         let line = line.strip_prefix(UTF8_MARK).unwrap_or(line).trim_ascii();
         if line.is_empty() {
             return Ok(());
@@ -151,6 +220,10 @@ impl<'a> Parser<'a> {
         // An arbitrary document must not become a tombstone.
         if record.get("value").or(record.get("value_base64")).is_none() {
             return Err(fatal("expected an object with \"value\" or \"value_base64\""));
+        }
+        self.warn_of_unknown_fields(&record, &[FIELDS, RECORD_FIELDS]);
+        for header in record["headers"].as_array().into_iter().flatten() {
+            self.warn_of_unknown_fields(header, &[FIELDS]);
         }
         let timestamp = match &record["timestamp"] {
             Value::Null => now_ms,
@@ -172,13 +245,21 @@ impl<'a> Parser<'a> {
         }
         headers.extend(&self.headers);
         let [key, value] = key_and_value(&record)?;
-        emit(&NewRecord {
-            timestamp,
-            key: key.as_deref(),
-            value: value.as_deref(),
-            headers: &headers,
-        });
-        Ok(())
+        let (key, value) = (key.as_deref(), value.as_deref());
+        let partition = record["partition"].as_u64().and_then(|it| it.try_into().ok());
+        emit(&NewRecord { timestamp, key, value, headers: &headers }, partition)
+    }
+
+    fn warn_of_unknown_fields(&mut self, object: &Value, known: &[&[&str]]) {
+        for name in object.as_object().into_iter().flat_map(|it| it.keys()) {
+            if !known.iter().any(|it| it.contains(&name.as_str()))
+                && self.unknown_fields.len() < UNKNOWN_FIELDS_MAX
+                && !self.unknown_fields.contains(name)
+            {
+                terminal::note(&format!("Warning: the unknown field \"{name:.100}\" is dropped."));
+                self.unknown_fields.push(name.clone());
+            }
+        }
     }
 }
 
@@ -202,7 +283,7 @@ mod tests {
     fn parsed(format: &LineFormat, line: &str) -> String {
         let show = |it: Option<&[u8]>| it.map_or("null".into(), |it| it.escape_ascii().to_string());
         let mut text = String::new();
-        let result = Parser::new(format).parse(line.as_bytes(), 7, &mut |it| {
+        let result = Parser::new(format).parse(line.as_bytes(), 7, &mut |it, _| {
             text = format!(
                 "{}|{}|{}|{}",
                 show(it.key),
@@ -210,6 +291,7 @@ mod tests {
                 it.headers.len(),
                 it.timestamp
             );
+            Ok(())
         });
         result.map_or_else(|error| error.to_string(), |()| text)
     }
@@ -221,6 +303,7 @@ mod tests {
         assert_eq!(parsed(&format, "a::b::c\r"), "a|b::c|0|7");
         assert_eq!(parsed(&format, "::~"), "|null|0|7");
         assert_eq!(parsed(&format, "a:b"), "the key separator is missing");
+        assert_eq!(parsed(&format, "\r"), "");
         assert_eq!(parsed(&LineFormat::default(), ""), "null||0|7");
     }
 

@@ -7,6 +7,7 @@ mod console;
 mod failures;
 mod fixture;
 mod groups;
+mod guards;
 mod health;
 mod help;
 mod moves;
