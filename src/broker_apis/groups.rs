@@ -89,20 +89,33 @@ fn fetch_offsets_error(
     group::join_offset_fetch(error.version, replies.collect())
 }
 
-/// An administrator removes members with the same request that a consumer sends when it closes.
 fn leave(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: LeaveGroupRequest = frame.body()?;
     let group = request.group_id.clone();
     if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
         return Ok(());
     }
-    let members = request.members.iter();
-    let names = members.map(|it| it.group_instance_id.as_ref().unwrap_or(&it.member_id));
-    let names = names.chain([&request.member_id]).filter(|it| !it.is_empty());
-    let changes = names.map(|it| format!("remove member {it:.255} from group {group:.255}"));
-    audit::log_possible(exchange, changes);
+    audit_leave(exchange, frame, &request);
     send_to_group(exchange, &group, request, |it, reply| it.respond::<LeaveGroupRequest>(&reply));
     Ok(())
+}
+
+/// An administrator removes members with the same request that a consumer sends when it closes.
+fn audit_leave(exchange: &Exchange<'_>, frame: &RequestFrame, request: &LeaveGroupRequest) {
+    let group = &request.group_id;
+    let members = request.members.iter().map(|it| (it.group_instance_id.as_ref(), &it.member_id));
+    let members =
+        members.chain([(None, &request.member_id)].into_iter().filter(|it| !it.1.is_empty()));
+    let changes = members.clone().map(|(instance, id)| {
+        format!("remove member {:.255} from group {group:.255}", instance.unwrap_or(id))
+    });
+    // A member's id starts with its instance id, or else with its client id.
+    let client_id = frame.client_id.as_deref().unwrap_or_default();
+    match members.clone().all(|(instance, id)| id.starts_with(instance.map_or(client_id, |it| it)))
+    {
+        true => audit::log_departures(exchange, changes),
+        false => audit::log(exchange, changes),
+    }
 }
 
 fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {

@@ -150,6 +150,12 @@ impl Policies {
         self.covering(topic).map(|it| it.name.as_str()).collect()
     }
 
+    /// The patterns in `topics=` that match none of these topics.
+    pub fn unmatched_patterns(&self, topics: &[String]) -> Vec<&str> {
+        let patterns = self.0.iter().flat_map(|it| &it.topics).map(String::as_str);
+        patterns.filter(|it| !topics.iter().any(|topic| matches(it, topic))).collect()
+    }
+
     fn covering(&self, topic: &str) -> impl Iterator<Item = &Policy> {
         let is_in = move |patterns: &[String]| patterns.iter().any(|it| matches(it, topic));
         let covers =

@@ -10,8 +10,6 @@ use protocol::node_facts::TopicDefaults;
 use crate::stored_lists;
 
 const RESOURCE_PREFIX: &str = "__corelane_defaults_";
-/// The first entry. An empty list could not be stored.
-const HEAD: &str = "defaults";
 /// All topic defaults together take about 2 KB.
 const LIST_BYTES_MAX: usize = 8 << 10;
 
@@ -27,23 +25,27 @@ pub fn report_static_defaults(
     let entries = config
         .static_topic_defaults()
         .map(|(name, value)| format!(",{name}={}", value.trim().replace(',', "%2C")));
-    let list = HEAD.to_owned() + &String::from_iter(entries);
+    let list = request.broker_epoch.to_string() + &String::from_iter(entries);
     if list != stored_lists::read(image, &resource(config.node_id)) {
         TopicDefaults(list.into()).write(&mut request.unknown_tags);
     }
 }
 
-/// The records that store a heartbeat's defaults, or delete them after the last policy.
+/// The records that store a heartbeat's defaults. Stored ones are deleted after the last policy,
+/// and if a new process reports none, as one of Kafka does.
 pub(crate) fn on_heartbeat(
     image: &Image,
     request: &BrokerHeartbeatRequest,
 ) -> Vec<VersionedRecord> {
     let broker = NodeId(request.broker_id);
-    if !has_policies(image) {
-        return deletion(image, broker);
-    }
     let list = TopicDefaults::read(&request.unknown_tags).filter(|it| it.0.len() <= LIST_BYTES_MAX);
-    list.map_or_else(Vec::new, |it| stored_lists::changes(image, &resource(broker), &it.0))
+    let epoch = stored_lists::read(image, &resource(broker)).split(',').next();
+    match list {
+        _ if !has_policies(image) => deletion(image, broker),
+        Some(list) => stored_lists::changes(image, &resource(broker), &list.0),
+        None if epoch == Some(&request.broker_epoch.to_string()) => Vec::new(),
+        None => deletion(image, broker),
+    }
 }
 
 /// The records that delete a broker's defaults, if they are stored.
@@ -53,8 +55,8 @@ pub(crate) fn deletion(image: &Image, broker: NodeId) -> Vec<VersionedRecord> {
 
 /// `None` for a broker that has reported none, such as one of Kafka.
 pub(crate) fn read(image: &Image, broker: NodeId) -> Option<Pairs> {
-    let entries = stored_lists::read(image, &resource(broker)).strip_prefix(HEAD)?.split(',');
-    let pairs = entries.filter_map(|it| it.split_once('='));
+    let list = Some(stored_lists::read(image, &resource(broker))).filter(|it| !it.is_empty())?;
+    let pairs = list.split(',').filter_map(|it| it.split_once('='));
     Some(pairs.map(|(name, value)| (name.to_owned(), value.replace("%2C", ","))).collect())
 }
 

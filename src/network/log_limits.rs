@@ -15,6 +15,8 @@ pub struct LogLimits {
     pub denials: AuditLog,
     /// Requests that may be administrative changes.
     pub possible_changes: AuditLog,
+    /// Members that leave their groups. A crowd of them must not displace other lines.
+    pub departures: AuditLog,
     pub(crate) failed_logins: AuditLog,
     /// By listener.
     pub(crate) clients: Arc<Locked<LogRateLimiter>>,
@@ -27,6 +29,7 @@ impl Default for LogLimits {
         Self {
             denials: AuditLog::default(),
             possible_changes: AuditLog::default(),
+            departures: AuditLog::default(),
             failed_logins: AuditLog::default(),
             clients: Arc::default(),
             peers: Arc::new(Locked::new(LogRateLimiter::new(1, PEER_WARNING_INTERVAL))),

@@ -11,7 +11,9 @@ use crate::wording;
 /// The steps of one failover are at most this far apart.
 const FAILOVER_MS: i64 = 3_000;
 /// Leaders move and followers reconnect for this long after a broker's stop or start.
-const SETTLING_MS: i64 = 10_000;
+const SETTLING_MS: i64 = 5_000;
+/// The recordings do not show when a reassignment began, so it explains only its last seconds.
+const REASSIGNMENT_MS: i64 = 10_000;
 /// The most changes that follow a spike's sentence.
 const CONSEQUENCES_MAX: usize = 4;
 
@@ -63,12 +65,13 @@ impl<'a> Cluster<'a> {
             let from = wait.start_ms.saturating_sub(SETTLING_MS);
             let latest = node.restarts.between(from, wait.end_ms()).next_back()?;
             let verb = match latest.event {
-                Event::Stopping => "shutting down",
-                _ if latest.start_ms > node.recording.complete_since_ms => "starting",
+                Event::Stopping => "was told to stop",
+                _ if latest.start_ms > node.recording.complete_since_ms => "had started",
                 // The recording begins here, so this is probably a new node.
                 _ => return None,
             };
-            let clause = format!("while {} was {verb}", node.name());
+            let age = wording::time(wait.end_ms().saturating_sub(latest.start_ms).max(0));
+            let clause = format!("{age} after {} {verb}", node.name());
             Some(Condition::new(Cause::Restart, node.id(), clause))
         })
     }
@@ -84,7 +87,7 @@ impl<'a> Cluster<'a> {
             let start = node.restarts.between(context, join.start_ms).next_back();
             let since = match start.filter(|it| it.start_ms > node.recording.complete_since_ms) {
                 Some(start) if start.start_ms <= wait.end_ms() => start.start_ms,
-                None if join.start_ms.saturating_sub(wait.end_ms()) <= SETTLING_MS => context,
+                None if join.start_ms.saturating_sub(wait.end_ms()) <= REASSIGNMENT_MS => context,
                 _ => return None,
             };
             let mut changes = self.changes.between(since, join.start_ms);

@@ -23,14 +23,26 @@ const PREFIXES: [&str; 2] = ["config.providers", "sasl.oauthbearer."];
 pub(crate) fn check(pairs: &Pairs) -> Result<Option<String>, String> {
     let mut unused = Vec::new();
     for (key, value) in pairs.iter().filter(|(key, _)| !is_used(key)) {
-        if let Some(meant) = security_key_near(key).filter(|it| !pairs.contains_key(*it)) {
+        if let Some(meant) = security_key_near(key).filter(|it| !is_provided(pairs, it)) {
             return Err(format!("unknown key {key:?}: did you mean {meant}?"));
         }
         unused.push(if is_printable(key, value) { key } else { "(a line that may be a secret)" });
     }
-    unused.dedup();
+    let unused = Vec::from_iter(base::SortedSet::from_iter(unused));
     Ok((!unused.is_empty())
         .then(|| format!("Warning: these client properties have no effect: {}", unused.join(", "))))
+}
+
+/// Whether the key is set, or another that takes its place.
+fn is_provided(pairs: &Pairs, key: &str) -> bool {
+    let substitute = match key {
+        "sasl.username" | "sasl.password" => "sasl.jaas.config",
+        "sasl.mechanism" => "sasl.mechanisms",
+        "sasl.mechanisms" => "sasl.mechanism",
+        "ssl.ca.location" | "ssl.ca.pem" => "ssl.truststore.location",
+        _ => key,
+    };
+    pairs.contains_key(key) || pairs.contains_key(substitute)
 }
 
 fn is_used(key: &str) -> bool {
@@ -53,7 +65,7 @@ fn is_printable(key: &str, value: &str) -> bool {
         word.starts_with(|it: char| it.is_ascii_lowercase())
             && word.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
     };
-    let has_words = key.contains(['.', '_']) && key.split(['.', '_']).all(is_word);
+    let has_words = key.contains(['.', '_']) && key.split(['.', '_', '-']).all(is_word);
     (has_words || matches!(key, "acks" | "debug" | "retries"))
         && key.len() <= KEY_BYTES_MAX
         && !value.trim_matches(['=', ' ']).is_empty()
@@ -71,6 +83,7 @@ mod tests {
             ("SSL_TRUSTSTORE_LOCATION=a", Err("ssl.truststore.location?")),
             ("security.protocl=SSL", Err("security.protocol?")),
             ("ssl.ca.location=a\nssl.ca.location2=b", Ok("effect: ssl.ca.location2")),
+            ("sasl.jaas.config=a\nsasl_username=b", Ok("effect: sasl_username")),
             ("acks=all\nssl.cafile=a", Ok("effect: acks, ssl.cafile")),
             ("correct horse\nhunter.two\nAb.c=d", Ok("effect: (a line that may be a secret)")),
         ] {

@@ -179,6 +179,9 @@ impl Selector {
                         " A * is a wildcard only on its own. For a prefix, omit it and pass \
                              --pattern prefixed."
                     }
+                    false if !is_prefixed && name.ends_with(['-', '.', '_']) => {
+                        " For a prefix, pass --pattern prefixed."
+                    }
                     false => "",
                 };
                 candidates.describe(

@@ -46,6 +46,11 @@ impl Candidates<String> {
         Self { noun: "transactional id", all }
     }
 
+    /// `None` if they could not be listed.
+    pub(crate) fn names(&self) -> Option<&[String]> {
+        self.all.as_deref().ok()
+    }
+
     /// `hint` follows the warning that nothing is covered.
     pub(crate) fn describe(&self, rule: &str, hint: &str, covers: &dyn Fn(&str) -> bool) -> String {
         self.sentence(rule, hint, &|name| covers(name).then(|| name.clone()))

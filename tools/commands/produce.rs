@@ -2,6 +2,7 @@
 
 mod batcher;
 mod input;
+mod lines;
 mod sender;
 
 use std::io::{self, IsTerminal};

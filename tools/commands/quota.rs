@@ -104,9 +104,10 @@ impl Action {
                 let quotas = quotas.collect();
                 alter(session, &entity, &quotas, false, *dry_run)?;
                 if let Some(clients) = Candidates::clients(session) {
-                    terminal::note(
-                        &clients.describe("the quota's entity", &|it| selector.names(it)),
-                    );
+                    terminal::note(&clients.describe("the quota", &|it| selector.names(it)));
+                    if entity.contains(&Some(None)) {
+                        terminal::note("A default applies only where no more specific quota does.");
+                    }
                 }
                 let table = table(&quotas);
                 Ok(if *dry_run { plan::unapplied(table) } else { plan::all_applied(table, "set") })

@@ -4,6 +4,8 @@
 
 use std::hash::Hash;
 
+use acl::PossibleChanges;
+
 use super::exchange::Exchange;
 
 /// What the audit log says about an API. Every entry of the API table must choose.
@@ -53,10 +55,23 @@ pub fn log_possible(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = S
     if is_from_tool(exchange) {
         return log(exchange, changes);
     }
+    log_limited(exchange, &exchange.caches.possible_changes, &mut changes.into_iter());
+}
+
+/// Logs that members have left their group, probably of their own accord.
+pub fn log_departures(exchange: &Exchange<'_>, mut changes: impl Iterator<Item = String>) {
+    let log = PossibleChanges::new(exchange.cx.setup.shared.log_limits.departures.clone());
+    log_limited(exchange, &log, &mut changes);
+}
+
+fn log_limited(
+    exchange: &Exchange<'_>,
+    log: &PossibleChanges,
+    changes: &mut dyn Iterator<Item = String>,
+) {
     let (request, now) = (exchange.request(), exchange.cx.now.mono);
-    let (id, changes) =
-        (request.client.id.as_deref().unwrap_or_default(), &mut changes.into_iter());
-    exchange.caches.possible_changes.log(now, &exchange.caller(), id, request.api.key, changes);
+    let id = request.client.id.as_deref().unwrap_or_default();
+    log.log(now, &exchange.caller(), id, request.api.key, changes);
 }
 
 /// Whether the client id is the default of Kafka's admin client or of the commands. It only lifts

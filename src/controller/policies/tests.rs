@@ -252,8 +252,9 @@ fn a_topic_inherits_from_the_files_of_the_brokers_and_not_of_the_controller() {
     );
     let mut broker = config::BrokerConfig::from_pairs(file).unwrap();
     broker.node_id = base::NodeId(2);
+    let plain = protocol::BrokerHeartbeatRequest { broker_id: 2, ..Default::default() };
     let heartbeat = |it: &mut Cluster| {
-        let mut request = protocol::BrokerHeartbeatRequest { broker_id: 2, ..Default::default() };
+        let mut request = protocol::BrokerHeartbeatRequest { broker_epoch: 7, ..plain.clone() };
         crate::report_static_defaults(&broker, &it.0, &mut request);
         it.0 = after(&it.0, &crate::static_defaults::on_heartbeat(&it.0, &request));
         let stored = crate::stored_lists::read(&it.0, "__corelane_defaults_2");
@@ -261,10 +262,12 @@ fn a_topic_inherits_from_the_files_of_the_brokers_and_not_of_the_controller() {
     };
     let eight_days = [(Topic, "t", "retention.ms", Some("691200000"))];
     assert_eq!(Cluster(it.0.clone()).alter(&eight_days), [OK]);
-    let stored = "defaults,log.cleanup.policy=compact%2Cdelete,log.retention.hours=-1".to_owned();
+    let stored = "7,log.cleanup.policy=compact%2Cdelete,log.retention.hours=-1".to_owned();
     assert_eq!([heartbeat(&mut it), heartbeat(&mut it)], [(true, stored.clone()), (false, stored)]);
     assert_eq!(it.alter(&eight_days), [REFUSED]);
     assert_eq!(it.alter(&[(Broker, "", "log.retention.ms", Some("691200000"))]), [REFUSED]);
+    let with_kafka = after(&it.0, &crate::static_defaults::on_heartbeat(&it.0, &plain));
+    assert_eq!(Cluster(with_kafka).alter(&eight_days), [OK]);
     assert_eq!(it.alter(&[(Broker, "", POLICY, None)]), [OK]);
     assert_eq!(heartbeat(&mut it), (false, String::new()));
 }

@@ -54,6 +54,13 @@ fn every_change_and_refusal_is_logged_even_at_the_root_level_warn() {
         broker.await_log(&format!("api={} changes=", api.descriptor.key));
     }
     broker.await_log(r#"["remove member i from group g"]"#);
+    broker.await_log(r#"["remove member any-1 from group g"] client_id="any""#);
+    broker.await_log("suppressing such audit lines");
+    let log = broker.log_text();
+    assert!(
+        !log.lines().any(|it| it.contains("member i from") && it.contains("possible")),
+        "{log}"
+    );
 
     let list = broker.path("trim.json");
     std::fs::write(&list, r#"{"partitions":[{"topic":"t","partition":0,"offset":1}]}"#).unwrap();
@@ -73,7 +80,11 @@ fn send_changes(broker: &Broker) {
     use protocol::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 
     let connection = &mut open_as(broker.port(), "any").expect("a connection");
+    // A crowd of closing consumers must not suppress the other lines.
+    let departure = message!(LeaveGroupRequest: group_id = "g".into(), member_id = "any-1".into());
+    (0..150).for_each(|_| drop(connection.call_at(0, &departure)));
     await_ok(connection, 8, &requests::offset_commit("g", "t", 0, 0));
+    broker.await_log(r#"["reset offsets of group g in t"] client_id="any""#);
     let members = vec![message!(MemberIdentity: group_instance_id = Some("i".into()))];
     let leave = message!(LeaveGroupRequest: group_id = "g".into(), members = members);
     connection.call_at(5, &leave).expect("a response");

@@ -74,11 +74,16 @@ impl Config {
                 terminal::note("Warning: Kafka stores topic policies, but does not enforce them.");
             }
             let policies = Policies::read([(key, value)]);
-            let hint = " Patterns are not regular expressions: * matches any characters, and a \
-                        dot matches only a dot.";
             let covers = |topic: &str| !policies.names_for(topic).is_empty();
             let topics = Candidates::topics(session);
-            terminal::note(&topics.describe(&format!("the policy {name:?}"), hint, &covers));
+            terminal::note(&topics.describe(&format!("the policy {name:?}"), "", &covers));
+            for pattern in topics.names().iter().flat_map(|it| policies.unmatched_patterns(it)) {
+                let hint = match pattern.contains(".*") {
+                    true => " It is not a regular expression, so a dot matches only a dot.",
+                    false => "",
+                };
+                terminal::note(&format!("Warning: {pattern:?} matches no topic now.{hint}"));
+            }
         }
     }
 

@@ -1,31 +1,22 @@
-//! Lines of standard input as records.
+//! Parses the lines of standard input into records.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, Read};
-use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use client::Result;
 use memchr::memmem::Finder;
 use records::{NewRecord, RecordHeader};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, fstat};
 use serde_json::Value;
 use text_file::UTF8_MARK;
 
 use super::batcher::Batcher;
+use super::lines::read_lines;
 use crate::error::fatal;
 use crate::parse::{self, Pair};
 use crate::report::counted;
 use crate::terminal;
 
-const READ_BYTES: usize = 256 << 10;
-const LINE_BYTES_MAX: usize = 64 << 20;
-/// A pause in the input of this length sends the open batches.
-const LINGER: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
-/// So do shorter pauses of this total length, which bounds the delay of a trickling input.
-const PAUSES_MAX: Duration = Duration::from_millis(100);
 /// The JSON fields of records and headers, and those that only records have.
 const FIELDS: &[&str] = &["key", "key_base64", "value", "value_base64"];
 const RECORD_FIELDS: &[&str] = &["topic", "partition", "offset", "timestamp", "headers"];
@@ -53,8 +44,7 @@ pub(super) struct LineFormat {
     keep_partition: bool,
 }
 
-/// Appends every line of standard input, up to the first invalid one. A file or JSON may start with
-/// a byte order mark. Other input from a pipe is taken as exact bytes.
+/// Appends every line of standard input, up to the first invalid one.
 pub(super) fn read(format: &LineFormat, batcher: &mut Batcher) -> Result<()> {
     let (mut parser, mut moved) = (Parser::new(format), 0);
     let result = read_lines(format.from_json, batcher, &mut |batcher, line, now_ms| {
@@ -83,83 +73,8 @@ fn kept_partition(batcher: &Batcher, origin: Option<usize>) -> Result<usize> {
     match origin {
         Some(index) if index < batcher.partition_count() => Ok(index),
         Some(index) => Err(fatal(format!("the topic has no partition {index}"))),
-        None => Err(fatal("--keep-partition needs a \"partition\" in each record")),
+        None => Err(fatal("--keep-partition needs a whole number as \"partition\" in each record")),
     }
-}
-
-/// Takes a line and the current time.
-type OnLine<'a> = &'a mut dyn FnMut(&mut Batcher, &[u8], i64) -> Result<()>;
-
-fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'_>) -> Result<()> {
-    let (stdin, mut line_end) = (io::stdin(), b'\n');
-    let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
-    let mut pauses = Duration::ZERO;
-    let is_file =
-        fstat(&stdin).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile);
-    let mut may_have_mark = is_json || is_file;
-    loop {
-        let mut readable = [PollFd::new(&stdin, PollFlags::IN)];
-        let started = Instant::now();
-        let is_idle = poll(&mut readable, Some(&LINGER)) == Ok(0);
-        pauses += started.elapsed();
-        if is_idle || pauses > PAUSES_MAX {
-            batcher.flush();
-            // The parent process may have made the descriptor non-blocking.
-            let _ = poll(&mut readable, None);
-            pauses = Duration::ZERO;
-        }
-        let count = rustix::io::retry_on_intr(|| rustix::io::read(&stdin, &mut buffer[filled..]))
-            .map_err(unreadable)?;
-        let now_ms = parse::now_ms();
-        let mut append = |line: &[u8]| {
-            number += 1;
-            on_line(batcher, line, now_ms).map_err(|error| error.context(format!("line {number}")))
-        };
-        if count == 0 {
-            if !is_json && has_only_carriage_returns(&buffer[..filled]) {
-                terminal::note(
-                    "Warning: the last record has carriage returns, which end no line in a pipe.",
-                );
-            }
-            return if filled == 0 { Ok(()) } else { append(&buffer[..filled]) };
-        }
-        let first = if std::mem::take(&mut may_have_mark) { &buffer[..count] } else { &[] };
-        if text_file::has_utf16_mark(first) {
-            let mut text =
-                text_file::decode_stream(first.chain(stdin.lock())).map_err(unreadable)?;
-            let line_end = line_end_of(text.fill_buf().map_err(unreadable)?);
-            return text.split(line_end).try_for_each(|line| append(&line.map_err(unreadable)?));
-        }
-        if is_file && !first.is_empty() {
-            line_end = line_end_of(first);
-        }
-        let mut start = if first.starts_with(UTF8_MARK) { UTF8_MARK.len() } else { 0 };
-        for newline in memchr::memchr_iter(line_end, &buffer[filled..filled + count]) {
-            append(&buffer[start..filled + newline])?;
-            start = filled + newline + 1;
-        }
-        buffer.copy_within(start..filled + count, 0);
-        filled = filled + count - start;
-        if filled >= LINE_BYTES_MAX {
-            return Err(fatal(format!("line {} exceeds {LINE_BYTES_MAX} bytes", number + 1)));
-        } else if filled == buffer.len() {
-            buffer.resize(filled * 2, 0);
-        }
-    }
-}
-
-/// The byte that ends the lines of a file with this beginning.
-fn line_end_of(start: &[u8]) -> u8 {
-    if has_only_carriage_returns(start) { b'\r' } else { b'\n' }
-}
-
-/// A final one does not count, because a line feed may follow it.
-fn has_only_carriage_returns(text: &[u8]) -> bool {
-    !text.contains(&b'\n') && text.split_last().is_some_and(|(_, rest)| rest.contains(&b'\r'))
-}
-
-fn unreadable(error: impl std::fmt::Display) -> client::Error {
-    fatal(format!("cannot read standard input: {error}"))
 }
 
 /// Takes a record, and the partition that the input names.

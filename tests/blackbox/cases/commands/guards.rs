@@ -29,6 +29,7 @@ fn a_rule_says_what_it_covers_and_an_ignored_setting_is_marked() {
             r#"Warning: the policy "p" covers no topic"#,
         ),
         (format!("{policy}=topics=prod-*;deny=delete"), "covers 2 topics: prod-a, prod-b"),
+        (format!("{policy}=topics=prod-*,othr;deny=delete"), r#""othr" matches no topic"#),
         (format!("{acl} --topic prod-*"), "--pattern prefixed"),
         (format!("{acl} --topic prod- --pattern prefixed --dry-run"), "covers 2 topics"),
         (format!("{acl} --group *"), "covers 1 group: billing"),
