@@ -13,6 +13,9 @@ use crate::campaign::log_progress;
 
 const KAFKA_3_9: Program = Program::Kafka("3.9.2");
 const KAFKA_4_0: Program = Program::Kafka("4.0.2");
+const KAFKA_4_1: Program = Program::Kafka("4.1.2");
+const KAFKA_4_2: Program = Program::Kafka("4.2.2");
+const KAFKA_4_3: Program = Program::Kafka("4.3.2");
 const FIRST_RELEASE: &str = "ced499e";
 /// It replicates only with plain Fetch requests.
 pub(crate) const SECOND_RELEASE: &str = "80138bd9";
@@ -45,6 +48,27 @@ fn from_kafka_3_9_dynamic() {
 fn from_kafka_4_0() {
     let layout = Layout { is_secured: true, ..Layout::default() };
     roll_and_return(MixedCluster::start(&layout, |_| KAFKA_4_0), &KAFKA_4_0);
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_kafka_4_1() {
+    let layout = Layout { quorum: Quorum::Dynamic, ..Layout::default() };
+    roll_and_return(MixedCluster::start(&layout, |_| KAFKA_4_1), &KAFKA_4_1);
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_kafka_4_2() {
+    let layout = Layout::default();
+    roll_and_return(MixedCluster::start(&layout, |_| KAFKA_4_2), &KAFKA_4_2);
+}
+
+#[test]
+#[ignore = "a campaign"]
+fn from_kafka_4_3() {
+    let layout = Layout { quorum: Quorum::Dynamic, is_secured: true, ..Layout::default() };
+    roll_and_return(MixedCluster::start(&layout, |_| KAFKA_4_3), &KAFKA_4_3);
 }
 
 #[test]
