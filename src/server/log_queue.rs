@@ -21,7 +21,7 @@ pub(crate) struct LogQueue {
     dropped: Arc<Dropped>,
 }
 
-/// Formats the line that stands for a number of lost ones.
+/// Formats the line that reports a number of lost lines.
 pub(crate) type GapLine = fn(u64) -> Vec<u8>;
 
 #[derive(Debug, Default)]
