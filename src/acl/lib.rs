@@ -12,6 +12,7 @@ mod authorizer;
 mod caller;
 mod host;
 mod index;
+pub mod names;
 mod permission;
 mod possible_changes;
 #[cfg(test)]

@@ -23,6 +23,7 @@ mod shared;
 mod slab;
 pub mod sorted;
 mod spares;
+mod text_search;
 mod time;
 mod timers;
 mod unexpected;
@@ -51,6 +52,7 @@ pub use shared::{Loan, Locked, MemoryAccount, MemoryWaiter, RateWaiter, SharedMe
 pub use slab::{Slab, Token};
 pub use sorted::{SortedMap, SortedSet};
 pub use spares::{SpareQueues, Spares, reset, rewind};
+pub use text_search::contains_in_any_case;
 pub use time::{Duration, Instant, Now, millis};
 pub use timers::{TimerId, Timers};
 pub use unexpected::unexpected;

@@ -1,5 +1,6 @@
 //! DescribeLogDirs: the sizes of the logs, by directory.
 
+mod topic_use;
 mod traffic;
 
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
@@ -8,7 +9,7 @@ use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
-use client_stats::PageRequest;
+use client_stats::{PageRequest, TopicClientsRequest};
 use cluster_state::CopyStatus;
 use io_api::Space;
 use network::descriptor;
@@ -16,7 +17,7 @@ use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use protocol::extensions::{COPY_STATUS_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
-use protocol::node_facts::Release;
+use protocol::node_facts::{LastUse, Release};
 use protocol::repair::LogCondition;
 use protocol::{
     DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
@@ -36,6 +37,7 @@ struct DescribeLogDirs {
     spaces: SortedMap<u16, Space>,
     outstanding: usize,
     has_tags: bool,
+    wants_last_use: bool,
 }
 
 pub(crate) const API: Api = Api {
@@ -49,6 +51,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let request: DescribeLogDirsRequest = frame.body()?;
     if let Some(request) = PageRequest::read(&request.unknown_tags) {
         list_clients(exchange, request);
+        return Ok(());
+    }
+    if let Some(request) = TopicClientsRequest::read(&request.unknown_tags) {
+        topic_use::list_clients(exchange, &request);
         return Ok(());
     }
     if Release::read(&request.unknown_tags).is_some() {
@@ -76,6 +82,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         spaces: SortedMap::new(),
         outstanding,
         has_tags: frame.version >= FLEXIBLE_VERSION_MIN,
+        wants_last_use: LastUse::read(&request.unknown_tags).is_some(),
     };
     exchange.wait(Box::new(waiting));
     for to in (0..shards).map(ShardId) {
@@ -146,7 +153,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
     }
     let here = state.sizes.iter().filter(|size| usize::from(size.directory) == index);
-    let mut topics: SortedMap<Str, Vec<DescribeLogDirsPartition>> = SortedMap::new();
+    let mut topics: SortedMap<Str, (&LogSize, Vec<DescribeLogDirsPartition>)> = SortedMap::new();
     for size in here {
         let Some(name) = exchange.cx.topic_name(size.key.topic).map(Str::from) else { continue };
         let PartitionIndex(partition_index) = size.key.partition;
@@ -161,7 +168,9 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
             } else if state.has_tags && size.is_checking {
                 LogCondition::Checking.write(&mut unknown_tags);
             }
-            topics.entry(name).or_default().push(DescribeLogDirsPartition {
+            let (newest, partitions) = topics.entry(name).or_insert((size, Vec::new()));
+            *newest = std::cmp::max_by_key(*newest, size, |it| it.last_write_ms);
+            partitions.push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
                 offset_lag: size.offset_lag,
@@ -170,11 +179,15 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
             });
         }
     }
-    let topics = topics.into_iter().map(|(name, mut partitions)| {
+    let topics = topics.into_iter().map(|(name, (newest, mut partitions))| {
         partitions.compact_sort_by_key(|partition| partition.partition_index);
         // Two shards list a log that moves between them.
         partitions.dedup_by_key(|partition| (partition.partition_index, partition.is_future_key));
-        DescribeLogDirsTopic { name, partitions, ..Default::default() }
+        let mut unknown_tags = UnknownTags::default();
+        if state.wants_last_use {
+            topic_use::last_use(exchange, newest).write(&mut unknown_tags);
+        }
+        DescribeLogDirsTopic { name, partitions, unknown_tags }
     });
     let version = exchange.cx.view.map(|view| view.image.metadata_version());
     let can_be_cordoned = version.is_some_and(|version| version.has_cordoned_directories());

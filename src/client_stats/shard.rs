@@ -7,15 +7,19 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::{Duration, Instant};
+use base::{Duration, Instant, TopicId};
 
 use crate::counts::{Counter, Counts};
 use crate::interval::{ClientInterval, Draft, ThrottledClient};
 use crate::name::ClientName;
+use crate::shard_topics::ShardTopics;
 use crate::table::ClientTable;
+use crate::topic_table::TopicAccess;
 
 /// How long a shard holds counts back.
 pub const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the topics of a consumer count as read although they have no new records.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Any pause ends the turn.
 const TURN_PAUSE: Duration = Duration::from_micros(1);
 
@@ -26,6 +30,7 @@ pub struct Handle {
     software: Option<Arc<str>>,
     /// The number of its latest tally, or zero.
     tally: u64,
+    next_poll_at: Instant,
 }
 
 impl Handle {
@@ -47,6 +52,16 @@ impl Handle {
         if self.software.as_ref() != Some(&software) {
             (self.software, self.tally) = (Some(software), 0);
         }
+    }
+
+    /// Whether all topics of the current fetch are to be counted. That is true at intervals.
+    #[inline]
+    pub fn take_poll(&mut self, now: Instant) -> bool {
+        let is_due = self.is_named() && now >= self.next_poll_at;
+        if is_due {
+            self.next_poll_at = now + POLL_INTERVAL;
+        }
+        is_due
     }
 
     /// Call this before it is used on another shard.
@@ -75,6 +90,7 @@ enum Stage {
 #[derive(Debug)]
 pub struct ShardClients {
     table: ClientTable,
+    topics: ShardTopics,
     tallies: VecDeque<Tally>,
     /// The number of the oldest tally.
     first: u64,
@@ -93,6 +109,7 @@ impl ShardClients {
     /// A shard that has used its part of `node_tallies` adds the oldest one to the table early.
     pub fn new(table: ClientTable, node_tallies: usize, shards: u16) -> Self {
         Self {
+            topics: ShardTopics::new(table.topics().clone()),
             table,
             tallies: VecDeque::new(),
             first: 1,
@@ -114,6 +131,22 @@ impl ShardClients {
             return Some(&mut self.tallies[index].counts);
         }
         if handle.is_named() { self.open(now, handle) } else { None }
+    }
+
+    /// Counts the bytes that a connection has written to or read from a topic. Check
+    /// [`Self::needs_timer`] in the same turn.
+    #[inline]
+    pub fn count_topic(
+        &mut self,
+        now: Instant,
+        handle: &Handle,
+        used: (TopicId, TopicAccess, u64),
+    ) {
+        let Some(name) = &handle.name else { return };
+        if self.stage == Stage::Idle {
+            self.stage = Stage::AwaitingTimer;
+        }
+        self.topics.add(now, name, used);
     }
 
     /// Counts a connection that has closed at once without a request, if there is a flood of them.
@@ -158,16 +191,20 @@ impl ShardClients {
                 self.table.start(now);
                 return Some(now + INTERVAL);
             }
-            Stage::Counting => self.first + self.tallies.len() as u64,
+            Stage::Counting => {
+                self.topics.close_interval();
+                self.first + self.tallies.len() as u64
+            }
             Stage::Closing(end) => end,
         };
         (self.first..end).take(slice).for_each(|_| self.flush_oldest(now));
-        if self.first < end {
+        if self.topics.flush(now, slice) || self.first < end {
             self.stage = Stage::Closing(end);
             return Some(now + TURN_PAUSE);
         }
         self.closed = Some(Box::new(self.draft.close(self.start, now)));
-        self.stage = if self.tallies.is_empty() { Stage::Idle } else { Stage::Counting };
+        let is_idle = self.tallies.is_empty() && self.topics.is_empty();
+        self.stage = if is_idle { Stage::Idle } else { Stage::Counting };
         self.start = now;
         (self.stage == Stage::Counting).then(|| now + INTERVAL)
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::{CompactSort, Duration, SortedMap, SortedSet};
+use base::{CompactSort, Duration, SortedMap, SortedSet, contains_in_any_case};
 use protocol::{ApiKey, ErrorCode};
 
 use crate::counts::{COUNTERS, Counter, Counts};
@@ -138,7 +138,7 @@ impl Selection {
         let names = [&row.principal, &row.pattern, &row.host, &row.example_id];
         let mut texts = names.into_iter().flatten().chain(&row.software);
         self.filter.is_empty()
-            || texts.any(|it| it.contains(&self.filter))
+            || texts.any(|it| contains_in_any_case(it, &self.filter))
             || (row.has_several_ids && row.pattern == Some(pattern(&self.filter)))
     }
 

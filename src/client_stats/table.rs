@@ -7,6 +7,7 @@ use base::{Duration, Instant, Locked};
 use crate::counts::{Counter, Counts};
 use crate::name::{ClientName, hash, is_same_host};
 use crate::page::{Page, PageRequest, Row};
+use crate::topic_table::TopicTable;
 use crate::windows::{History, Window};
 
 /// Each has a lock, so that shards rarely meet at one.
@@ -25,6 +26,7 @@ pub(crate) const PROBES_MAX: u32 = 16;
 #[derive(Clone, Debug)]
 pub struct ClientTable {
     stripes: Arc<[Locked<Stripe>]>,
+    topics: TopicTable,
     started: Arc<Locked<Option<Instant>>>,
     /// The end of the current second of probes, and their number.
     probes: Arc<Locked<(Instant, u32)>>,
@@ -69,6 +71,7 @@ impl Default for ClientTable {
     fn default() -> Self {
         Self {
             stripes: (0..STRIPES).map(|_| Locked::default()).collect(),
+            topics: TopicTable::default(),
             started: Arc::default(),
             probes: Arc::default(),
         }
@@ -88,6 +91,11 @@ impl ClientTable {
             stripe.with(|stripe| stripe.list(now, window, &mut page.rows));
         }
         page
+    }
+
+    /// The topics that the clients use.
+    pub fn topics(&self) -> &TopicTable {
+        &self.topics
     }
 
     /// No window reaches back beyond the first call.

@@ -1,3 +1,5 @@
+mod topics;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 

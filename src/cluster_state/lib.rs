@@ -14,6 +14,7 @@ mod snapshot;
 mod tests;
 mod tiers;
 mod traffic;
+mod usage;
 
 pub use findings::Finding;
 pub use health::{
@@ -28,3 +29,4 @@ pub use model::{
 pub use snapshot::{BrokerStatus, Coordinated, IncomingReplica, PartitionState, Rate, Snapshot};
 pub use tiers::{CopyStatus, Tiers};
 pub use traffic::{Traffic, TrafficRates};
+pub use usage::{LastUse, StoredTopic, TopicUsage};

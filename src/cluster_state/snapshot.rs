@@ -1,6 +1,7 @@
 //! The state of all brokers at about one moment.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use base::{CompactSort, Duration, SortedMap};
 
@@ -10,6 +11,7 @@ use crate::lag::{Cause, GroupLag};
 use crate::model::{Group, LogOffsets, PartitionId, Transaction};
 use crate::tiers::{CopyStatus, Tiers};
 use crate::traffic::Traffic;
+use crate::usage::{StoredTopic, TopicGroups};
 
 /// The result of querying every broker once. State that no broker reported is absent.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +38,10 @@ pub struct Snapshot {
     pub incoming: SortedMap<(PartitionId, i32), IncomingReplica>,
     /// By broker. Only Corelane brokers with an admin listener count it.
     pub traffic: SortedMap<i32, Traffic>,
+    /// By topic and broker.
+    pub stored: SortedMap<(Arc<str>, i32), StoredTopic>,
+    /// The result of [`Snapshot::index_groups`].
+    pub topic_groups: TopicGroups,
 }
 
 /// A replica that is catching up.
@@ -75,6 +81,8 @@ pub struct BrokerStatus {
     pub directories: Vec<LogDir>,
     /// Its default of `min.insync.replicas`, if it was asked.
     pub min_isr: Option<usize>,
+    /// Its software, such as `0.5.0` or `Kafka-4.4`.
+    pub release: Option<String>,
 }
 
 /// A group or transaction, and the broker that reported it.

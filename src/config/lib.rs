@@ -10,6 +10,7 @@ mod alter;
 mod broker;
 mod checks;
 mod describe;
+pub mod disclosure;
 mod documentation;
 mod error;
 mod group_checks;

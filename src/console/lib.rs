@@ -5,7 +5,7 @@
 //! rendered from a [`Sample`] of the node and its [`History`], or from what the brokers have
 //! reported (decision 0053).
 //!
-//! Depends on: `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`, `metadata`,
+//! Depends on: `acl`, `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`, `metadata`,
 //! `protocol`, `record_search`, `spikes`, `telemetry`. Deliberately absent: sockets, threads and
 //! clocks, which are in `httpd`, `cluster_query` and `corelane`, and any way to change the node.
 
@@ -29,6 +29,7 @@ pub use api::cluster_view::ClusterView;
 pub use api::health::cluster_health;
 pub use api::lookup::{Brokers, Lookup};
 pub use api::spikes::cluster_spikes;
+pub use api::topic_clients::TopicClientsView;
 pub use health::Probe;
 pub use history::{History, TopicRates};
 pub use process::{Disk, Process, TlsStores};

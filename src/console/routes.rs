@@ -6,8 +6,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use crate::api::params::Params;
 use crate::{
-    ClientsView, ClusterView, History, Lookup, Probe, Process, Sample, Settings, api, metrics,
-    response,
+    ClientsView, ClusterView, History, Lookup, Probe, Process, Sample, Settings, TopicClientsView,
+    api, metrics, response,
 };
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -21,6 +21,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("/brokers.js", SCRIPT, include_str!("web/brokers.js")),
     ("/chart.js", SCRIPT, include_str!("web/chart.js")),
     ("/clients.js", SCRIPT, include_str!("web/clients.js")),
+    ("/configs.js", SCRIPT, include_str!("web/configs.js")),
     ("/dom.js", SCRIPT, include_str!("web/dom.js")),
     ("/format.js", SCRIPT, include_str!("web/format.js")),
     ("/groups.js", SCRIPT, include_str!("web/groups.js")),
@@ -32,11 +33,14 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("/records.js", SCRIPT, include_str!("web/records.js")),
     ("/requests.js", SCRIPT, include_str!("web/requests.js")),
     ("/route.js", SCRIPT, include_str!("web/route.js")),
+    ("/rules.js", SCRIPT, include_str!("web/rules.js")),
     ("/search.js", SCRIPT, include_str!("web/search.js")),
     ("/search_form.js", SCRIPT, include_str!("web/search_form.js")),
     ("/snapshot.js", SCRIPT, include_str!("web/snapshot.js")),
+    ("/sorting.js", SCRIPT, include_str!("web/sorting.js")),
     ("/spikes.js", SCRIPT, include_str!("web/spikes.js")),
     ("/tiers.js", SCRIPT, include_str!("web/tiers.js")),
+    ("/topic_clients.js", SCRIPT, include_str!("web/topic_clients.js")),
     ("/topics.js", SCRIPT, include_str!("web/topics.js")),
     ("/traffic.js", SCRIPT, include_str!("web/traffic.js")),
     ("/transactions.js", SCRIPT, include_str!("web/transactions.js")),
@@ -55,6 +59,8 @@ pub enum Route {
     Cluster(ClusterView),
     /// The clients, for which all brokers are queried.
     Clients(ClientsView),
+    /// The clients of a topic or the topics of a client, for which all brokers are queried.
+    TopicClients(TopicClientsView),
     /// The health of the cluster, from the metadata and from a snapshot if one is ready.
     Health,
     /// A resource that waits for one broker.
@@ -109,6 +115,8 @@ impl Route {
             "health" => Self::Health,
             "spikes" => Self::Spikes,
             "configs" => Self::Lookup(Lookup::configs(&params)),
+            "broker-configs" => Self::Lookup(Lookup::broker_configs(&params)?),
+            "topic-clients" => Self::TopicClients(TopicClientsView::parse(&params)?),
             "records" | "search" => match settings.records_denial() {
                 Some(reason) => Self::Fixed(response::text(StatusCode::FORBIDDEN, reason)),
                 None if resource == "search" => Self::Lookup(Lookup::search(&params)?),

@@ -20,7 +20,8 @@ use crate::{Configs, Image, KRAFT_VERSION, Quotas, Topic};
 
 /// The file name prefix of a finalized feature (`FeaturesImageNode`).
 const FINALIZED: &str = "finalized_";
-const SCRAM_MECHANISMS: [(&str, i8); 2] = [("SCRAM-SHA-256", 1), ("SCRAM-SHA-512", 2)];
+/// The name and the code of each SCRAM mechanism.
+pub const SCRAM_MECHANISMS: [(&str, i8); 2] = [("SCRAM-SHA-256", 1), ("SCRAM-SHA-512", 2)];
 
 /// The build information in `/local`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

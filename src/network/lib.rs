@@ -43,6 +43,7 @@ pub use budget::RequestMemory;
 pub use class::{Class, Role};
 pub use client_stats::{
     BusyClient, ClientInterval, ClientName, ClientTable, Counter, Counts, ThrottledClient,
+    TopicAccess,
 };
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};

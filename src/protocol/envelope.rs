@@ -11,7 +11,7 @@ const ELEMENTS_MAX: usize = 4_096;
 
 impl PrivateEnvelope {
     /// `None` if the field is absent or invalid.
-    pub(crate) fn find_in(tags: &UnknownTags) -> Option<Self> {
+    pub fn find_in(tags: &UnknownTags) -> Option<Self> {
         Self::decode(&mut find(tags, ENVELOPE_TAG, ELEMENTS_MAX)?, 0).ok()
     }
 
@@ -24,7 +24,7 @@ impl PrivateEnvelope {
     }
 
     /// Sets further fields of a message's envelope, which need not exist yet.
-    pub(crate) fn update(tags: &mut UnknownTags, change: impl FnOnce(&mut Self)) {
+    pub fn update(tags: &mut UnknownTags, change: impl FnOnce(&mut Self)) {
         let mut envelope = Self::find_in(tags).unwrap_or_default();
         tags.0.retain(|(tag, _)| *tag != ENVELOPE_TAG);
         change(&mut envelope);

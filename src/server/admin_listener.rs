@@ -118,6 +118,9 @@ fn handler(
             Route::Clients(view) => clients.run(|| {
                 view.respond(&observer.sample(), |ids, window| brokers.clients(ids, window))
             }),
+            Route::TopicClients(view) => clients.run(|| {
+                view.respond(&observer.sample(), |ids, request| brokers.topic_clients(ids, request))
+            }),
             Route::Health => {
                 let snapshot = collector.snapshot_within(HEALTH_SNAPSHOT_TIMEOUT);
                 pages.run(|| console::cluster_health(snapshot.as_deref(), &observer.sample()))

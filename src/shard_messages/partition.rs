@@ -502,6 +502,8 @@ pub struct LogSize {
     pub directory: u16,
     /// Bytes of its segments.
     pub size_bytes: u64,
+    /// When its newest record was written, in milliseconds since 1970.
+    pub last_write_ms: Option<i64>,
     /// The lag of a future replica; −1 if the current log is offline.
     pub offset_lag: i64,
     /// Whether it is a future replica.

@@ -36,6 +36,7 @@ pub mod terminal;
 mod tests;
 mod text;
 mod transport;
+pub mod units;
 
 pub use aborted::AbortFilter;
 pub use admin::Topic;

@@ -8,7 +8,7 @@ use client_stats::{Page, PageRequest, Window};
 use protocol::DescribeLogDirsRequest;
 
 /// The first version that has both tagged fields and an error code.
-const VERSION_MIN: i16 = 3;
+pub(crate) const VERSION_MIN: i16 = 3;
 const PAGES_MAX: usize = 64;
 
 /// All pages of a broker's table. No further page is requested after the timeout.

@@ -1,4 +1,4 @@
-//! The configs of a topic.
+//! The configs of a topic or a broker.
 
 use client::{Client, ConfigResource, Result, requests, succeeded};
 use cluster_state::TopicConfig;
@@ -13,6 +13,19 @@ pub fn topic_configs(client: &mut Client, topic: &str) -> Result<Vec<TopicConfig
         configs.extend(result.configs.into_iter().map(config));
     }
     Ok(configs)
+}
+
+/// The configs of the connection's broker, without the values that could be secrets.
+pub fn broker_configs(client: &mut Client, id: i32) -> Result<Vec<TopicConfig>> {
+    let configs = crate::node_configs(client, id, None)?.configs.into_iter().map(config);
+    let configs = configs.filter(|it| config::disclosure::is_named(&it.name));
+    Ok(Vec::from_iter(configs.map(|it| {
+        let is_public = |value: &String| {
+            it.source == "default" || config::disclosure::is_public(&it.name, value)
+        };
+        let is_sensitive = it.is_sensitive || !it.value.iter().all(is_public);
+        TopicConfig { value: it.value.filter(|_| !is_sensitive), is_sensitive, ..it }
+    })))
 }
 
 fn config(described: DescribeConfigsResourceResult) -> TopicConfig {

@@ -65,7 +65,14 @@ pub fn log_dirs(
     let topic =
         |(topic, partitions)| DescribableLogDirTopic { topic, partitions, ..Default::default() };
     let topics = partitions.map(|partitions| by_topic(partitions).map(topic).collect());
-    let response = client.call(&DescribeLogDirsRequest { topics, ..Default::default() })?;
+    describe_log_dirs(client, &DescribeLogDirsRequest { topics, ..Default::default() })
+}
+
+pub(crate) fn describe_log_dirs(
+    client: &mut Client,
+    request: &DescribeLogDirsRequest,
+) -> Result<Vec<DescribeLogDirsResult>> {
+    let response = client.call(request)?;
     check(response.error_code, &None)?;
     // Before version 3, this is how a broker denies the request.
     if response.results.is_empty() {

@@ -11,22 +11,23 @@
 //! the metadata, which the node has itself. The quorum is described beside the steps.
 
 use std::net::Shutdown;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use base::SortedMap;
-use client::{Client, ClientSettings, Error, ErrorKind, Result, Session};
+use client::{Client, ClientSettings, Error, ErrorKind, Result, Session, join_address};
 use cluster_state::{
     BrokerStatus, Coordinated, Group, GroupType, IncomingReplica, LogDir, PartitionId,
-    PartitionState, Snapshot, Traffic, Transaction,
+    PartitionState, Snapshot, StoredTopic, Traffic, Transaction,
 };
 use protocol::ErrorCode;
 
 use crate::groups::{GROUPS_PER_REQUEST, describe_groups, list_groups};
 use crate::logs::{log_offsets, replicas, tiers_of};
-use crate::node::{MIN_ISR, log_dir, log_dirs, min_isr, node_configs, refusal};
+use crate::node::{MIN_ISR, log_dir, min_isr, node_configs, refusal, release};
 use crate::quorum::Quorum;
+use crate::topic_use::{stored_topics, used_log_dirs};
 use crate::traffic::traffic;
 use crate::transactions::list_transactions;
 
@@ -100,23 +101,36 @@ struct Query {
     incoming: Vec<((PartitionId, i32), IncomingReplica)>,
     transactions: Vec<Transaction>,
     traffic: Option<Traffic>,
+    stored: SortedMap<Arc<str>, StoredTopic>,
+    release: Option<String>,
+}
+
+/// The groups and the stored topics of the brokers in the session's metadata, for
+/// [`Snapshot::usage`]. It has no offsets and no transactions.
+pub fn usage_snapshot(session: &Session) -> Snapshot {
+    let mut queries = Vec::from_iter(session.metadata.brokers.values().map(|it| {
+        let (address, settings) = (join_address(&it.host, it.port), session.settings().clone());
+        let (led, tiered, incoming) = Default::default();
+        let endpoint = Ok(Endpoint { address, settings });
+        let target =
+            Target { id: it.node_id, endpoint, led, tiered, incoming, needs_min_isr: false };
+        Query::new(target, None)
+    }));
+    for step in [Query::connect, Query::read_groups, Query::read_partitions] {
+        in_parallel(&mut queries, step);
+    }
+    let mut snapshot = Snapshot::default();
+    queries.into_iter().for_each(|query| _ = query.finish(&mut snapshot));
+    snapshot.index_groups();
+    snapshot
 }
 
 impl Connections {
     pub(crate) fn query(&mut self, targets: Vec<Target>) -> Round {
         let mut open = std::mem::take(&mut self.brokers);
-        let mut queries = Vec::from_iter(targets.into_iter().map(|target| Query {
-            client: target.key().and_then(|key| open.remove(&key)),
-            error: target.endpoint.as_ref().err().cloned(),
-            target,
-            timed_out: false,
-            directories: Vec::new(),
-            min_isr: None,
-            groups: Vec::new(),
-            partitions: Vec::new(),
-            incoming: Vec::new(),
-            transactions: Vec::new(),
-            traffic: None,
+        let mut queries = Vec::from_iter(targets.into_iter().map(|target| {
+            let client = target.key().and_then(|key| open.remove(&key));
+            Query::new(target, client)
         }));
         in_parallel(&mut queries, Query::connect);
         let connected = queries.iter().filter(|query| query.client.is_some());
@@ -136,6 +150,7 @@ impl Connections {
             self.brokers.extend(query.target.key().zip(query.finish(&mut round.snapshot)));
         }
         round.snapshot.rank_groups();
+        round.snapshot.index_groups();
         round.snapshot.measure_backlogs();
         round
     }
@@ -197,6 +212,24 @@ fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) -> Dur
 }
 
 impl Query {
+    fn new(target: Target, client: Option<Client>) -> Self {
+        Self {
+            client,
+            error: target.endpoint.as_ref().err().cloned(),
+            target,
+            timed_out: false,
+            directories: Vec::new(),
+            min_isr: None,
+            groups: Vec::new(),
+            partitions: Vec::new(),
+            incoming: Vec::new(),
+            transactions: Vec::new(),
+            traffic: None,
+            stored: SortedMap::new(),
+            release: None,
+        }
+    }
+
     /// Replaces a connection that a restart or the end of its SASL session has closed.
     fn connect(&mut self) -> Result<()> {
         let Ok(Endpoint { address, settings }) = &self.target.endpoint else { return Ok(()) };
@@ -238,17 +271,19 @@ impl Query {
     fn read_partitions(&mut self) -> Result<()> {
         let Some(client) = &mut self.client else { return Ok(()) };
         self.traffic = traffic(client)?;
+        self.release = refusal(release(client))?.ok();
         if self.target.needs_min_isr {
             let configs = refusal(node_configs(client, self.target.id, Some(&[MIN_ISR])))?;
             self.min_isr = configs.ok().and_then(|it| Some(min_isr(&it)?.0));
         }
         let logs = log_offsets(client, &self.target.led)?;
-        let directories = log_dirs(client, None).map_err(|error| match error.kind() {
+        let directories = used_log_dirs(client).map_err(|error| match error.kind() {
             ErrorKind::Kafka(code) => Error::kafka(code, None).context("DescribeLogDirs"),
             _ => error,
         });
         let directories = directories.inspect_err(|it| self.fail(it)).unwrap_or_default();
         self.directories = directories.iter().map(log_dir).collect();
+        self.stored = stored_topics(&directories);
         let replicas = replicas(&directories);
         let tiers = self.client.as_mut().map(|it| tiers_of(it, &self.target.tiered, &replicas));
         let mut tiers =
@@ -301,7 +336,11 @@ impl Query {
             error,
             directories,
             min_isr,
+            release: self.release,
         });
+        snapshot
+            .stored
+            .extend(self.stored.into_iter().map(|(it, stored)| ((it, coordinator), stored)));
         snapshot.partitions.extend(self.partitions);
         snapshot.incoming.extend(self.incoming);
         snapshot.traffic.extend(self.traffic.map(|it| (coordinator, it)));

@@ -1,5 +1,7 @@
 //! `corelane acl`.
 
+use acl::code::ANY;
+use acl::names::{Names, OPERATIONS, PATTERNS, PERMISSIONS, RESOURCE_TYPES};
 use base::SortedSet;
 use clap::builder::PossibleValuesParser;
 use clap::{ArgGroup, Args, Subcommand};
@@ -16,14 +18,6 @@ use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{Route, Session};
 use crate::terminal;
-
-/// The protocol's code that matches every value. The names below have the codes after it.
-const ANY: i8 = 1;
-const RESOURCE_TYPES: &str = "topic group cluster transactional-id delegation-token user";
-const PATTERNS: &str = "match literal prefixed";
-const PERMISSIONS: &str = "deny allow";
-const OPERATIONS: &str = "all read write create delete alter describe cluster-action \
-    describe-configs alter-configs idempotent-write create-tokens describe-tokens two-phase-commit";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -64,7 +58,7 @@ pub(crate) struct Selector {
     principal: Vec<String>,
     /// Operations, separated by commas.
     #[arg(short, long, value_delimiter = ',', ignore_case = true)]
-    #[arg(value_parser = PossibleValuesParser::new(OPERATIONS.split(' ')))]
+    #[arg(value_parser = PossibleValuesParser::new(OPERATIONS.all()))]
     operation: Vec<String>,
     /// A topic, or * (repeatable).
     #[arg(short, long, group = "resource")]
@@ -86,10 +80,10 @@ pub(crate) struct Selector {
     user: Vec<String>,
     /// The pattern type. As a filter, match finds every ACL that applies to the name [default:
     /// literal when creating or deleting for a named resource].
-    #[arg(long, value_parser = PossibleValuesParser::new(PATTERNS.split(' ')))]
+    #[arg(long, value_parser = PossibleValuesParser::new(PATTERNS.all()))]
     pattern: Option<String>,
     /// Whether the operations are allowed or denied [new ACLs: allow].
-    #[arg(long, value_parser = PossibleValuesParser::new(PERMISSIONS.split(' ')))]
+    #[arg(long, value_parser = PossibleValuesParser::new(PERMISSIONS.all()))]
     permission: Option<String>,
     /// The client's IP address (repeatable) [new ACLs: *].
     #[arg(long, value_name = "ADDRESS")]
@@ -345,24 +339,19 @@ fn table(acls: &SortedSet<Acl>) -> Table {
     for acl in acls {
         table.push(row![
             &*acl.principal,
-            name(PERMISSIONS, acl.permission),
-            name(OPERATIONS, acl.operation),
-            name(RESOURCE_TYPES, acl.resource_type),
+            PERMISSIONS.name(acl.permission),
+            OPERATIONS.name(acl.operation),
+            RESOURCE_TYPES.name(acl.resource_type),
             &*acl.name,
-            name(PATTERNS, acl.pattern),
+            PATTERNS.name(acl.pattern),
             &*acl.host,
         ]);
     }
     table
 }
 
-fn code(names: &str, name: &str) -> i8 {
-    let found = (ANY + 1..).zip(names.split(' ')).find(|(_, it)| it.eq_ignore_ascii_case(name));
-    found.expect("the argument parser accepts only listed names").0
-}
-
-fn name(names: &str, code: i8) -> &str {
-    (ANY + 1..).zip(names.split(' ')).find(|(it, _)| *it == code).map_or("unknown", |it| it.1)
+fn code(names: Names, name: &str) -> i8 {
+    names.code(name).expect("the argument parser accepts only listed names")
 }
 
 #[cfg(test)]

@@ -52,10 +52,11 @@ pub struct ClusterCheckOptions {
     controller_config: Option<PathBuf>,
     /// Repeat the check for up to this long while the cluster may still pass it.
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    #[arg(value_parser = client::units::whole_seconds(0..=u32::MAX))]
     wait: u32,
     /// Longest duration of one check. Each request gets a sixth of it.
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(value_parser = client::units::whole_seconds(1..=u32::MAX))]
     timeout: u32,
 }
 

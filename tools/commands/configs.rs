@@ -28,7 +28,7 @@ pub(crate) type Configs = SortedMap<Str, Config>;
 #[derive(Debug, Args)]
 pub(crate) struct Changes {
     /// Set a config (repeatable).
-    #[arg(long, alias = "config", value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(long, alias = "config", value_name = "KEY=VALUE", value_parser = parse::config)]
     set: Vec<Pair>,
     /// Return a config to its default (repeatable).
     #[arg(long, value_name = "KEY")]

@@ -94,7 +94,7 @@ impl Command {
         if let Some(common) = detaching
             && let Some(report) = moves::run_detached()
         {
-            return print(report, common.json);
+            return print(report, common.format());
         }
         match self {
             Self::Topic(it) => it.common.run(&|session| it.action.run(session, read)),
@@ -104,16 +104,18 @@ impl Command {
             Self::Txn(it) => it.common.run(&|session| it.action.run(session)),
             Self::Cluster(WithActions { action, common }) => match action {
                 cluster::Command::WithSession(it) => common.run(&|session| it.run(session)),
-                cluster::Command::Explain(it) => print(it.run(&|| common.session()), common.json),
+                cluster::Command::Explain(it) => {
+                    print(it.run(&|| common.session()), common.format())
+                }
                 cluster::Command::SafeStop(it) => {
-                    let timeout = Duration::from_secs(common.timeout);
-                    print(it.run(&common.connection, timeout, node_of_process), common.json)
+                    let timeout = Duration::from_secs(common.timeout.into());
+                    print(it.run(&common.connection, timeout, node_of_process), common.format())
                 }
             },
             Self::Acl(it) => it.common.run(&|session| it.action.run(session)),
             Self::User(it) => it.common.run(&|session| it.action.run(session)),
             Self::Quota(it) => it.common.run(&|session| it.action.run(session)),
-            Self::Profile(it) => print(it.run(), it.json),
+            Self::Profile(it) => print(it.run(), if it.json { Format::Json } else { Format::Wide }),
         }
     }
 }
@@ -141,28 +143,38 @@ struct CommonOptions {
     connection: ConnectionOptions,
     /// How long to retry while a leader or coordinator is unavailable.
     #[arg(long, global = true, default_value_t = 30, value_name = "SECONDS")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    timeout: u64,
+    #[arg(value_parser = client::units::whole_seconds(1..=86_400))]
+    timeout: u32,
     /// Print JSON.
     #[arg(long, global = true)]
     json: bool,
+    /// Print all columns, even if the terminal is too narrow.
+    #[arg(long, global = true)]
+    wide: bool,
 }
 
 impl CommonOptions {
     fn run(&self, command: &dyn Fn(&mut Session) -> Result<Report>) -> ExitCode {
-        print(self.session().and_then(|mut session| command(&mut session)), self.json)
+        print(self.session().and_then(|mut session| command(&mut session)), self.format())
+    }
+
+    fn format(&self) -> Format {
+        match (self.json, self.wide) {
+            (true, _) => Format::Json,
+            (false, true) => Format::Wide,
+            (false, false) => Format::Text,
+        }
     }
 
     fn session(&self) -> Result<Session> {
         let (target, timeout) =
-            (self.connection.resolve(terminal::note)?, Duration::from_secs(self.timeout));
+            (self.connection.resolve(terminal::note)?, Duration::from_secs(self.timeout.into()));
         let settings = target.settings.with_timeout(REQUEST_TIMEOUT_MIN.max(timeout / 6));
         Ok(Session::new(target.bootstrap, settings).with_retry_timeout(timeout).with_progress())
     }
 }
 
-fn print(report: Result<Report>, as_json: bool) -> ExitCode {
-    let format = if as_json { Format::Json } else { Format::Text };
+fn print(report: Result<Report>, format: Format) -> ExitCode {
     report.and_then(|report| report.print(format)).unwrap_or_else(|error| {
         terminal::note(&format!("corelane: {error}"));
         ExitCode::FAILURE

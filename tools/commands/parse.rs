@@ -1,6 +1,8 @@
 //! Parsers of argument values.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use client::units;
 
 /// Smaller numbers are more likely seconds, years or dates than milliseconds before March 1973.
 const EPOCH_MS_MIN: i64 = 100_000_000_000;
@@ -14,27 +16,10 @@ pub(crate) fn pair(text: &str) -> Result<Pair, &'static str> {
     }
 }
 
-/// A positive number of bytes, with an optional decimal or binary unit.
-pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
-    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let factor: u64 = match unit {
-        "" | "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => 0,
-    };
-    let bytes = digits.parse().ok().and_then(|count| factor.checked_mul(count));
-    bytes.filter(|it| *it > 0).ok_or("expected a positive number of bytes, such as 200MB or 1GiB")
-}
-
-/// A positive duration with its unit.
-pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = humantime::parse_duration(text).ok().filter(|it| !it.is_zero());
-    duration.ok_or("expected a positive duration, such as 30s or 5m")
+/// A config, whose value may have a unit.
+pub(crate) fn config(text: &str) -> Result<Pair, &'static str> {
+    let (key, value) = pair(text)?;
+    units::config_value(&key, &value).map(|value| (key, value))
 }
 
 /// A separator, in which `\t` is a tab.
@@ -59,7 +44,7 @@ fn time_at(text: &str, now_ms: i64) -> Option<i64> {
         return (ms >= EPOCH_MS_MIN).then_some(ms);
     }
     // ListOffsets gives negative timestamps other meanings.
-    if let Ok(age) = humantime::parse_duration(text) {
+    if let Ok(age) = units::duration_or_zero(text) {
         return Some((now_ms - i64::try_from(age.as_millis()).ok()?).max(0));
     }
     let utc = |text: String| epoch_ms(humantime::parse_rfc3339(&text.replace(' ', "T")).ok()?);
@@ -97,14 +82,6 @@ mod tests {
         assert_eq!(parse("100y"), Some(0));
         for text in ["", "-1", "1767225600", "2026-01-01T00:00:00", "01/02/2026", "2026-02-30"] {
             assert_eq!(parse(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn sizes_are_positive_and_have_an_unambiguous_unit() {
-        assert_eq!(["7", "2MB", "2MiB"].map(bytes), [Ok(7), Ok(2_000_000), Ok(2 << 20)]);
-        for text in ["", "0", "-1", "MB", "1.5GB", "5Mb", "5M", "99999999999999GiB"] {
-            assert!(bytes(text).is_err(), "{text}");
         }
     }
 

@@ -10,8 +10,8 @@ use std::sync::mpsc;
 use std::thread;
 
 use base::{ProducerEpoch, ProducerId};
+use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, value_parser};
 use client::Result;
 use protocol::{InitProducerIdRequest, Str};
 use records::Codec;
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     #[arg(long)]
     no_idempotence: bool,
     /// Largest batch before compression [default: 524288, or less to fit max.message.bytes].
-    #[arg(long, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=64 << 20))]
+    #[arg(long, value_name = "BYTES", value_parser = client::units::bytes_in(1..=64 << 20))]
     batch_size: Option<u32>,
 }
 

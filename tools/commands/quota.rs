@@ -222,11 +222,11 @@ fn table(quotas: &Quotas) -> Table {
 }
 
 fn limit(text: &str) -> std::result::Result<(String, f64), String> {
-    let (key, value) = crate::parse::pair(text)?;
+    let (key, value) = crate::parse::config(text)?;
     match value.parse::<f64>() {
         _ if !KEYS.contains(&&*key) => Err(format!("expected one of {}", KEYS.join(", "))),
         Ok(value) if value.is_finite() && value > 0.0 => Ok((key, value)),
-        _ => Err("expected a positive number without a unit".to_owned()),
+        _ => Err("expected a positive number, or for a byte rate a size such as 10MiB".to_owned()),
     }
 }
 
@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn a_limit_is_a_known_key_with_a_positive_number() {
         assert_eq!(limit("request_percentage=12.5"), Ok(("request_percentage".into(), 12.5)));
-        for value in ["0", "-1", "inf", "NaN", "1MB", "1,5", ""] {
+        assert_eq!(limit("producer_byte_rate=1MB"), Ok(("producer_byte_rate".into(), 1e6)));
+        for value in ["0", "-1", "inf", "NaN", "1M", "0MB", "1,5", ""] {
             assert!(limit(&format!("producer_byte_rate={value}")).is_err(), "{value}");
         }
         assert!(limit("rate=1").is_err());

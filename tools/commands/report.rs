@@ -3,19 +3,19 @@
 //! A JSON key also determines the text form: its heading, and its unit if it ends in `_bytes`,
 //! `_ms` or `_time_ms`.
 
+mod layout;
+
 use std::fmt::Write;
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use client::{Error, Result};
 use serde_json::Value;
-use unicode_width::UnicodeWidthStr;
 
+use self::layout::{align, hide_columns};
 use crate::escape::{printable, printable_json};
 use crate::terminal;
 
-/// A longer cell does not widen its column.
-const COLUMN_WIDTH_MAX: usize = 100;
 /// The start of the year 10000, which RFC 3339 cannot express.
 const TIME_MS_END: u64 = 253_402_300_800_000;
 
@@ -27,7 +27,10 @@ pub(crate) use row;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
+    /// Fitted to the terminal, if standard output is one.
     Text,
+    /// With all columns, as in a pipe.
+    Wide,
     Json,
 }
 
@@ -81,22 +84,31 @@ impl Report {
     pub(crate) fn print(self, format: Format) -> Result<ExitCode> {
         match format {
             _ if self.fields.is_empty() && self.tables.is_empty() => {}
-            Format::Text if self.is_json_only => {}
-            Format::Text => _ = terminal::print(self.text().as_bytes())?,
+            Format::Text | Format::Wide if self.is_json_only => {}
+            Format::Text | Format::Wide => {
+                let (text, hidden) =
+                    self.text(terminal::width().filter(|_| format == Format::Text));
+                terminal::print(text.as_bytes())?;
+                if !hidden.is_empty() {
+                    terminal::note(&format!("--wide adds {}.", hidden.join(", ")));
+                }
+            }
             Format::Json => _ = terminal::print(&printable_json(self.json().as_bytes()))?,
         }
         self.error.map_or(Ok(ExitCode::from(self.exit_status)), Err)
     }
 
-    fn text(&self) -> String {
+    /// Also returns the headings of the columns that do not fit.
+    fn text(&self, width: Option<usize>) -> (String, Vec<String>) {
         let fields = self.fields.iter().filter(|(_, value)| !value.is_null());
         let fields =
             Vec::from_iter(fields.map(|(key, value)| vec![heading(key), cell(key, value)]));
-        let mut sections = Vec::from_iter((!fields.is_empty()).then(|| align(&fields)));
+        let mut sections = Vec::from_iter((!fields.is_empty()).then(|| align(&fields, width)));
         // An empty listing keeps its headings. An empty part of a description is omitted.
         let tables = self.tables.iter().filter(|it| fields.is_empty() || !it.is_empty());
-        sections.extend(tables.map(Table::text));
-        sections.join("\n")
+        let mut hidden = Vec::new();
+        sections.extend(tables.map(|it| it.fitted(width, &mut hidden)));
+        (sections.join("\n"), hidden)
     }
 
     pub(crate) fn json(&self) -> String {
@@ -114,6 +126,7 @@ impl From<Table> for Report {
 
 impl Table {
     /// `columns` has the JSON keys, separated by spaces. Those after a `|` have no text form.
+    /// Those that end in `?` are left out if the terminal is too narrow.
     pub(crate) fn new(name: &'static str, columns: &'static str) -> Self {
         Self { name, columns: columns.split_whitespace().collect(), rows: Vec::new() }
     }
@@ -137,13 +150,29 @@ impl Table {
         self.rows.iter_mut().enumerate().for_each(|(index, row)| row.extend(cells(index)));
     }
 
+    /// With all columns.
     pub(crate) fn text(&self) -> String {
-        let keys = || self.columns.iter().take_while(|key| **key != "|");
-        let mut lines = vec![Vec::from_iter(keys().map(|key| heading(key)))];
+        self.fitted(None, &mut Vec::new())
+    }
+
+    /// Keeps a column on every terminal.
+    pub(crate) fn require(&mut self, key: &'static str) {
+        self.columns
+            .iter_mut()
+            .filter(|it| it.strip_suffix('?') == Some(key))
+            .for_each(|it| *it = key);
+    }
+
+    fn fitted(&self, width: Option<usize>, hidden: &mut Vec<String>) -> String {
+        let shown = self.columns.iter().take_while(|key| **key != "|");
+        let is_optional = Vec::from_iter(shown.map(|key| key.ends_with('?')));
+        let keys = || self.keys().take(is_optional.len());
+        let mut lines = vec![Vec::from_iter(keys().map(heading))];
         for row in &self.rows {
             lines.push(keys().zip(row).map(|(key, value)| cell(key, value)).collect());
         }
-        align(&lines)
+        hidden.extend(width.into_iter().flat_map(|it| hide_columns(&mut lines, &is_optional, it)));
+        align(&lines, width)
     }
 
     fn json(&self) -> String {
@@ -160,7 +189,7 @@ impl Table {
     }
 
     fn keys(&self) -> impl Iterator<Item = &'static str> {
-        self.columns.iter().copied().filter(|key| *key != "|")
+        self.columns.iter().map(|key| key.trim_end_matches('?')).filter(|key| *key != "|")
     }
 }
 
@@ -212,34 +241,13 @@ fn cell(key: &str, value: &Value) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-fn align(lines: &[Vec<String>]) -> String {
-    let width_of = |cell: &String| if cell.is_ascii() { cell.len() } else { cell.width() };
-    let mut widths = vec![0; lines.first().map_or(0, Vec::len)];
-    for line in lines {
-        for (width, cell) in widths.iter_mut().zip(line.iter().map(width_of)) {
-            *width = if cell > COLUMN_WIDTH_MAX { *width } else { cell.max(*width) };
-        }
-    }
-    let (mut text, spaces) = (String::new(), " ".repeat(COLUMN_WIDTH_MAX + 2));
-    for line in lines {
-        let mut padding = 0;
-        for (width, cell) in widths.iter().zip(line) {
-            text.push_str(&spaces[..padding]);
-            text.push_str(cell);
-            padding = width.saturating_sub(width_of(cell)) + 2;
-        }
-        text.push('\n');
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn text_is_aligned_with_units_and_json_has_exact_values() {
-        let mut table = Table::new("rows", "name size_bytes isr | id");
+        let mut table = Table::new("rows", "name size_bytes? isr | id");
         table.push(row!["日本", 1_536, vec![1, 2], 7]);
         table.push(row!["a\nb!", None::<i64>, Vec::<i32>::new(), 8]);
         let mut report = Report::from(table).with(Table::new("empty", "name"));
@@ -247,7 +255,7 @@ mod tests {
         report.field("age_ms", 61_500);
         let text = "START-TIME  1970-01-02T00:00:00Z\nAGE         1m1s\n\n\
                     NAME   SIZE    ISR\n日本   1.5KiB  1,2\na\\nb!  -       -\n";
-        assert_eq!(report.text(), text);
+        assert_eq!(report.text(None).0, text);
         let json = serde_json::json!({
             "start_time_ms": 86_400_000, "age_ms": 61_500, "empty": [],
             "rows": [

@@ -12,6 +12,15 @@ use rustix::io::Errno;
 use crate::error::fatal;
 use crate::escape::printable;
 
+/// For a terminal that does not know its size.
+const WIDTH_DEFAULT: usize = 120;
+
+/// The columns of the terminal, if standard output is one.
+pub(crate) fn width() -> Option<usize> {
+    let columns = rustix::termios::tcgetwinsize(io::stdout()).ok()?.ws_col;
+    Some(if columns == 0 { WIDTH_DEFAULT } else { columns.into() })
+}
+
 /// Writes to standard output. Returns false if the reader has closed the pipe.
 pub(crate) fn print(mut bytes: &[u8]) -> Result<bool> {
     let stdout = io::stdout();

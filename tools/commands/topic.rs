@@ -8,6 +8,7 @@ mod remote_metadata;
 mod replication;
 mod restore;
 mod trim;
+mod usage;
 
 use clap::Subcommand;
 use client::Result;
@@ -23,6 +24,10 @@ pub(crate) enum Action {
     List(describe::List),
     /// Shows a topic's configs, and each partition's replicas, offsets and size.
     Describe(describe::Describe),
+    /// Shows which topics fill the disks, and when each was last written to and read.
+    Usage(usage::Usage),
+    /// Shows the clients that write to and read a topic, and its groups.
+    Clients(usage::Clients),
     /// Changes a topic's configs or replication factor, or adds partitions.
     Alter(lifecycle::Alter),
     /// Deletes topics with all their records.
@@ -45,6 +50,8 @@ impl Action {
             Self::Create(action) => action.run(session),
             Self::List(action) => action.run(session),
             Self::Describe(action) => action.run(session),
+            Self::Usage(action) => action.run(session),
+            Self::Clients(action) => action.run(session),
             Self::Alter(action) => action.run(session),
             Self::Delete(action) => action.run(session),
             Self::Trim(action) => action.run(session),

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser, ValueEnum, value_parser};
+use client::units;
 use records::Codec;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +46,7 @@ pub struct Workload {
     pub find_rate: bool,
     /// A sustainable rate must also keep the produce and end-to-end p99 within this.
     #[arg(long, value_name = "MS")]
-    #[arg(value_parser = |text: &str| number_in(0.001, 3.6e6, text))]
+    #[arg(value_parser = latency_ms)]
     pub p99_ms: Option<f64>,
     /// Check that every acknowledged record arrives once and in order.
     #[arg(long)]
@@ -75,7 +76,7 @@ pub struct Workload {
     pub threads: u32,
     /// Size of a record's value.
     #[arg(long, default_value_t = 1_000, value_name = "BYTES")]
-    #[arg(value_parser = value_parser!(u32).range(16..=16 << 20))]
+    #[arg(value_parser = units::bytes_in(16..=16 << 20))]
     pub record_size: u32,
     /// Take the values from this file, as consecutive slices of --record-size.
     #[arg(long, value_name = "FILE")]
@@ -102,15 +103,15 @@ pub struct Workload {
     pub zipf_exponent: f64,
     /// Size of a full batch before compression. A batch has at least one record.
     #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
-    #[arg(value_parser = value_parser!(u32).range(0..=16 << 20))]
+    #[arg(value_parser = units::bytes_in(0..=16 << 20))]
     pub batch_size: u32,
     /// Size of a full Produce request. A request has at least one batch.
     #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
-    #[arg(value_parser = value_parser!(u32).range(1..=128 << 20))]
+    #[arg(value_parser = units::bytes_in(1..=128 << 20))]
     pub request_size: u32,
     /// How long a record waits for its batch to fill. Counts as latency.
     #[arg(long, default_value_t = 0, value_name = "MS")]
-    #[arg(value_parser = value_parser!(u32).range(0..=10_000))]
+    #[arg(value_parser = units::whole_millis(0..=10_000))]
     pub linger_ms: u32,
     /// Produce requests in flight on each connection.
     #[arg(long, default_value_t = 5, value_name = "COUNT")]
@@ -130,7 +131,7 @@ pub struct Workload {
     pub compression: Compression,
     /// Write in transactions, each committed after this time. Implies --idempotence and
     /// --read-committed.
-    #[arg(long, value_name = "MS", value_parser = value_parser!(u32).range(0..=600_000))]
+    #[arg(long, value_name = "MS", value_parser = units::whole_millis(0..=600_000))]
     pub transaction_ms: Option<u32>,
     /// Consumer groups, each of which reads every record; 0 assigns partitions without a group.
     #[arg(long, default_value_t = 0, value_name = "COUNT", help_heading = "Consumers")]
@@ -141,6 +142,7 @@ pub struct Workload {
     pub group_protocol: GroupProtocol,
     /// Time between a member's offset commits; 0 commits after every fetch.
     #[arg(long, default_value_t = 5_000, value_name = "MS", help_heading = "Consumers")]
+    #[arg(value_parser = units::whole_millis(0..=u32::MAX))]
     pub commit_interval_ms: u32,
     /// List all partitions in every Fetch request, instead of using fetch sessions.
     #[arg(long = "no-fetch-sessions", action = ArgAction::SetFalse, help_heading = "Consumers")]
@@ -148,19 +150,19 @@ pub struct Workload {
     pub fetch_sessions: bool,
     /// A broker delays a Fetch response until it has this much.
     #[arg(long, default_value_t = 1, value_name = "BYTES", help_heading = "Consumers")]
-    #[arg(value_parser = value_parser!(u32).range(1..=128 << 20))]
+    #[arg(value_parser = units::bytes_in(1..=128 << 20))]
     pub fetch_min_bytes: u32,
     /// The longest such delay.
     #[arg(long, default_value_t = 100, value_name = "MS", help_heading = "Consumers")]
-    #[arg(value_parser = value_parser!(u32).range(1..=60_000))]
+    #[arg(value_parser = units::whole_millis(1..=60_000))]
     pub fetch_wait_ms: u32,
     /// Size of a full Fetch response.
     #[arg(long, default_value_t = 32 << 20, value_name = "BYTES", help_heading = "Consumers")]
-    #[arg(value_parser = value_parser!(u32).range(1..=128 << 20))]
+    #[arg(value_parser = units::bytes_in(1..=128 << 20))]
     pub fetch_max_bytes: u32,
     /// The part of it for one partition.
     #[arg(long, default_value_t = 1 << 20, value_name = "BYTES", help_heading = "Consumers")]
-    #[arg(value_parser = value_parser!(u32).range(1..=128 << 20))]
+    #[arg(value_parser = units::bytes_in(1..=128 << 20))]
     pub partition_fetch_bytes: u32,
     /// Fetch with isolation level read_committed.
     #[arg(long, help_heading = "Consumers")]
@@ -429,8 +431,10 @@ pub(crate) fn positive_seconds(text: &str) -> Result<f64, String> {
 }
 
 fn seconds_from(min: f64, text: &str) -> Result<f64, String> {
-    let seconds = text.parse().ok().filter(|seconds| (min..=SECONDS_MAX).contains(seconds));
-    seconds.ok_or_else(|| format!("expected seconds from {min} to {SECONDS_MAX}"))
+    let seconds = units::seconds(text).filter(|seconds| (min..=SECONDS_MAX).contains(seconds));
+    seconds.ok_or_else(|| {
+        format!("expected seconds from {min} to {SECONDS_MAX}, or a duration such as 5m")
+    })
 }
 
 fn number_in(min: f64, max: f64, text: &str) -> Result<f64, String> {
@@ -438,7 +442,12 @@ fn number_in(min: f64, max: f64, text: &str) -> Result<f64, String> {
     number.ok_or_else(|| format!("expected a number from {min} to {max}"))
 }
 
-/// Bytes with an optional suffix. The suffixes are powers of 1,024.
+fn latency_ms(text: &str) -> Result<f64, &'static str> {
+    let ms = units::millis(text).filter(|ms| (0.001..=3.6e6).contains(ms));
+    ms.ok_or("expected milliseconds from 0.001 to 3600000, or a duration such as 500us")
+}
+
+/// The size of `--backlog`. Unlike elsewhere, `MB` and `M` are powers of 1,024, as in release 0.4.0.
 fn size(text: &str) -> Result<u64, &'static str> {
     let (digits, suffix) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let suffix = suffix.to_ascii_uppercase();

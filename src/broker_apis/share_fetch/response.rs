@@ -6,6 +6,7 @@ use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::leader_hints;
 use broker_shard::handlers::stages::next_stage;
 use io_api::Part;
+use network::TopicAccess;
 use protocol::{
     ErrorCode, Records, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
     ShareFetchResponse, Str, share_acknowledge_response as acknowledge,
@@ -85,6 +86,7 @@ impl Response {
             if let Some(Records::External { length, .. }) = data.records {
                 let counters = TopicCounters { bytes_out: length.into(), ..Default::default() };
                 exchange.count_traffic("", key.topic, counters);
+                exchange.count_topic(key.topic, TopicAccess::Read, length.into());
             }
             match body.responses.last_mut().filter(|topic| topic.topic_id == key.topic) {
                 Some(topic) => topic.partitions.push(data),

@@ -857,6 +857,7 @@ fn size_of_log(log: &ManagedLog, offset_lag: i64, is_future: bool) -> LogSize {
         key,
         directory,
         size_bytes,
+        last_write_ms: log.last_write_ms(),
         offset_lag,
         is_future,
         is_damaged: log.is_damaged(),

@@ -21,7 +21,7 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
-use network::{Counter, Counts, ErrorCodes, RequestContext, Sender};
+use network::{Counter, Counts, ErrorCodes, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{ErrorCode, Message, RequestFrame, Writer};
 use shard_messages::typed::TypedRequest;
@@ -499,6 +499,23 @@ impl Exchange<'_> {
     #[inline(always)]
     pub fn client_counts(&mut self) -> Option<&mut Counts> {
         self.requests.server_mut().client_counts(self.id)
+    }
+
+    /// Counts the bytes that the request's client writes to or reads from a topic.
+    #[inline]
+    pub fn count_topic(&mut self, topic: TopicId, access: TopicAccess, bytes: u64) {
+        self.requests.server_mut().count_topic(self.cx.now.mono, self.id, (topic, access, bytes));
+    }
+
+    /// At intervals, counts the topics of a consumer's fetch as read. It may wait in vain for years,
+    /// and still depend on them.
+    #[inline]
+    pub fn count_poll(&mut self, topics: impl FnOnce(&mut Self) -> Vec<TopicId>) {
+        if self.requests.server_mut().take_poll(self.cx.now.mono, self.id) {
+            let mut topics = topics(self);
+            topics.dedup();
+            topics.into_iter().for_each(|it| self.count_topic(it, TopicAccess::Read, 0));
+        }
     }
 
     /// Counts the response to a consumer in this rack, if it leaves or may leave the broker's.

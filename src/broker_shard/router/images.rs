@@ -29,6 +29,10 @@ impl Router {
         if let Some(old) = old.filter(|_| cx.setup.report_interval.is_some()) {
             self.handlers.topic_traffic().on_metadata(old, &view.image);
         }
+        if cx.setup.is_primary() {
+            let (table, image) = (cx.setup.shared.clients.topics(), &view.image);
+            table.on_metadata(cx.now.mono, |id| image.topic(id).is_some());
+        }
         match old {
             _ if self.lifecycle.is_stopping() => {}
             None if cx.setup.is_primary() => self.log_dir_manager.load(cx),

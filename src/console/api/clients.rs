@@ -2,11 +2,14 @@
 
 use base::NodeId;
 use bytes::Bytes;
-use client_stats::{ClientGroup, Counter, Dimension, Order, Page, Selection, Summary, Window};
+use client_stats::{
+    ClientGroup, Counter, Dimension, Order, Page, Selection, Summary, Window, pattern,
+};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::params::Params;
+use super::sorting::sorted;
 use super::{list, millis};
 use crate::sample::shown;
 use crate::{Sample, response};
@@ -31,6 +34,10 @@ pub struct ClientsView {
     selection: Selection,
     window: Window,
     broker: Option<i32>,
+    /// The pattern of the only client id to list.
+    pattern: Option<String>,
+    /// A field that replaces the selection's order.
+    sort: String,
 }
 
 impl ClientsView {
@@ -39,13 +46,18 @@ impl ClientsView {
         let text =
             |key, default| Some(params.text(key)).filter(|it| !it.is_empty()).unwrap_or(default);
         let by = text("by", "principal,client-id,host").split(',');
+        let sort = text("sort", "requests");
+        let named = one_of("sort", sort, &Order::NAMED);
+        let is_field = client(&ClientGroup::default()).get(sort.trim_start_matches('-')).is_some();
+        let sort = if named.is_err() && is_field { sort.to_owned() } else { String::new() };
         let selection = Selection {
             by: by.map(|it| one_of("by", it, &Dimension::NAMED)).collect::<Result<_, _>>()?,
-            order: one_of("sort", text("sort", "requests"), &Order::NAMED)?,
+            order: if sort.is_empty() { named? } else { Order::Name },
             filter: params.text("filter").to_owned(),
         };
         let window = one_of("window", text("window", "1m"), &Window::NAMED)?;
-        Ok(Self { selection, window, broker: params.number("broker")? })
+        let pattern = Some(pattern(params.text("id"))).filter(|it| !it.is_empty());
+        Ok(Self { selection, window, broker: params.number("broker")?, pattern, sort })
     }
 
     /// `query` returns each broker's pages in order, or a message for the operator.
@@ -67,8 +79,11 @@ impl ClientsView {
             brokers.push(json!({ "id": id.0, "error": result.as_ref().err() }));
             answers.extend(result.map(|pages| (id.0, pages)));
         }
+        for page in answers.iter_mut().flat_map(|it| &mut it.1).filter(|_| self.pattern.is_some()) {
+            page.rows.retain(|it| it.pattern == self.pattern);
+        }
         let Summary { span, groups } = Summary::new(&self.selection, answers);
-        let mut value = list(groups, 0, |it| client(&it));
+        let mut value = list(sorted(groups, &self.sort, &client), 0, |it| client(&it));
         (value["window_ms"], value["brokers"]) = (millis(span).into(), brokers.into());
         response::json(StatusCode::OK, &value)
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::CompactSort;
+use base::{CompactSort, contains_in_any_case};
 use serde_json::{Value, json};
 use telemetry::CommittedOffset;
 
@@ -17,7 +17,9 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
     let lag = sample.node.lag(sample.identity.node_id);
     let share_positions = sample.share_positions();
     let mut groups = Vec::new();
-    for group in sample.groups().into_values().filter(|group| group.id.contains(filter)) {
+    for group in
+        sample.groups().into_values().filter(|group| contains_in_any_case(&group.id, filter))
+    {
         let stored = share_positions.get(&*group.id).filter(|_| group.is_share());
         let lag_of = |it: &CommittedOffset| {
             let stored = stored.and_then(|stored| stored.get(&(&*it.topic, it.partition)).copied());
@@ -49,7 +51,9 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
 pub(super) fn share_partitions(sample: &Sample, filter: &str) -> Value {
     let lag_of = sample.node.lag(sample.identity.node_id);
     let mut partitions = Vec::new();
-    for (id, positions) in sample.share_positions().into_iter().filter(|it| it.0.contains(filter)) {
+    for (id, positions) in
+        sample.share_positions().into_iter().filter(|it| contains_in_any_case(it.0, filter))
+    {
         for ((topic, partition), progress) in positions {
             partitions.push((lag_of(topic, partition, progress), id, topic, partition, progress));
         }
@@ -71,7 +75,7 @@ pub(super) fn transactions(sample: &Sample, filter: &str) -> Value {
     let mut open = sample.open_transactions();
     let total: u64 = sample.node.data.iter().map(|shard| shard.transactions.open).sum();
     let unlisted = total.saturating_sub(open.len() as u64);
-    open.retain(|(_, transaction)| transaction.id.contains(filter));
+    open.retain(|(_, transaction)| contains_in_any_case(&transaction.id, filter));
     list(open, unlisted, |(age, transaction)| {
         json!({
             "id": shown(&transaction.id),

@@ -1,4 +1,4 @@
-//! The resources that need requests of their own: a topic's configs, its records, and searches.
+//! The resources that need requests of their own: configs, a topic's records, and searches.
 
 use base::{CompactSort, NodeId, PartitionIndex};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use super::record::record;
 use super::search;
 use crate::{Sample, response};
 
-/// A request for a topic's configs or records.
+/// A request for configs, or for a topic's records.
 #[derive(Debug)]
 pub struct Lookup {
     topic: String,
@@ -23,6 +23,7 @@ pub struct Lookup {
 #[derive(Debug)]
 enum Resource {
     Configs,
+    BrokerConfigs(NodeId),
     Records { partition: i32, offset: Option<i64> },
     Search(SearchRequest),
 }
@@ -31,6 +32,9 @@ enum Resource {
 pub trait Brokers {
     /// The topic's configs on this broker.
     fn configs(&self, broker: NodeId, topic: &str) -> Result<Vec<TopicConfig>, String>;
+
+    /// The broker's own configs.
+    fn broker_configs(&self, broker: NodeId) -> Result<Vec<TopicConfig>, String>;
 
     /// The records from an offset, or else the newest.
     fn records(
@@ -49,6 +53,12 @@ type Failure = (StatusCode, String);
 impl Lookup {
     pub(crate) fn configs(params: &Params) -> Self {
         Self { topic: params.text("id").to_owned(), resource: Resource::Configs }
+    }
+
+    /// An error names an invalid parameter.
+    pub(crate) fn broker_configs(params: &Params) -> Result<Self, String> {
+        let broker = NodeId(params.number("id")?.ok_or("id is required")?);
+        Ok(Self { topic: String::new(), resource: Resource::BrokerConfigs(broker) })
     }
 
     /// An error names an invalid parameter.
@@ -89,20 +99,27 @@ impl Lookup {
         let missing = |what| (StatusCode::NOT_FOUND, format!("this {what} does not exist"));
         let unavailable = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned());
         let failed = |id: NodeId, error| (StatusCode::BAD_GATEWAY, format!("node {id}: {error}"));
-        let topic = image.topic_by_name(&self.topic).ok_or_else(|| missing("topic"))?;
+        let topic = image.topic_by_name(&self.topic).ok_or_else(|| missing("topic"));
         match self.resource {
+            Resource::BrokerConfigs(broker) => {
+                image.broker(broker).ok_or_else(|| missing("broker"))?;
+                let found = brokers.broker_configs(broker).map_err(|it| failed(broker, it))?;
+                Ok(json!({ "broker": broker.0, "items": configs(found) }))
+            }
             Resource::Configs => {
+                let topic = topic?;
                 let broker = image.alive_brokers().map(|it| it.id).min_by_key(|id| *id != own_id);
                 let broker = broker.ok_or_else(|| unavailable("no broker is active"))?;
                 let found =
                     brokers.configs(broker, &topic.name).map_err(|it| failed(broker, it))?;
                 Ok(json!({ "broker": broker.0, "items": configs(found) }))
             }
-            _ if super::INTERNAL_TOPICS.contains(&&*topic.name) => {
+            _ if super::INTERNAL_TOPICS.contains(&&*self.topic) => {
                 Err((StatusCode::FORBIDDEN, "internal topics cannot be browsed".to_owned()))
             }
-            Resource::Search(ref request) => search_step(topic, request, brokers),
+            Resource::Search(ref request) => search_step(topic?, request, brokers),
             Resource::Records { partition, offset } => {
+                let topic = topic?;
                 let found = topic.partition(PartitionIndex(partition));
                 let leader = found.ok_or_else(|| missing("partition"))?.leader;
                 if leader == NodeId::NONE {

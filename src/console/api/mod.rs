@@ -10,7 +10,9 @@ pub(crate) mod params;
 mod record;
 mod requests;
 mod search;
+mod sorting;
 pub(crate) mod spikes;
+pub(crate) mod topic_clients;
 mod topics;
 
 use base::Duration;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::CompactSort;
+use base::{CompactSort, contains_in_any_case};
 use protocol::ErrorCode;
 use serde_json::{Value, json};
 use telemetry::ApiReport;
@@ -40,7 +40,7 @@ pub(super) fn history(history: &History) -> Value {
 
 pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
     let seconds = sample.uptime.saturating_sub(history.window_start()).as_secs_f64();
-    let apis = sample.node.apis().into_iter().filter(|api| api.name.contains(filter));
+    let apis = sample.node.apis().into_iter().filter(|api| contains_in_any_case(api.name, filter));
     let mut apis: Vec<_> = apis.map(|api| (history.recent(&api), api)).collect();
     apis.compact_sort_by_key(|(recent, _)| Reverse(recent.requests));
     let mut list = list(apis, 0, |(recent, api)| {
@@ -81,7 +81,10 @@ fn failures(api: &ApiReport) -> Value {
 
 pub(super) fn slow(sample: &Sample, filter: &str) -> Value {
     let mut requests = sample.node.slow_requests();
-    requests.retain(|request| request.api.contains(filter) || request.client_id.contains(filter));
+    requests.retain(|request| {
+        contains_in_any_case(request.api, filter)
+            || contains_in_any_case(&request.client_id, filter)
+    });
     list(requests, 0, |request| {
         let stages = request.stages.iter();
         let stages =

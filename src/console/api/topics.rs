@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::{CompactSort, Map, NodeId, PartitionIndex};
+use base::{CompactSort, Map, NodeId, PartitionIndex, contains_in_any_case};
 use cluster_state::{Condition, Replication};
 use metadata::{Partition, Topic, ids_of};
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ impl<'a> TopicHealth<'a> {
     /// The topics whose name contains `filter`, by rank and name.
     pub(super) fn sorted(judge: Option<&Judge<'a>>, filter: &str) -> Vec<Self> {
         let Some(judge) = judge else { return Vec::new() };
-        let all = judge.image.topics().values().filter(|it| it.name.contains(filter));
+        let all = judge.image.topics().values().filter(|it| contains_in_any_case(&it.name, filter));
         let mut topics = Vec::from_iter(all.map(|it| Self::of(judge, it)));
         topics.compact_sort_by_key(|it| (it.rank(), &it.topic.name));
         topics

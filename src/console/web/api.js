@@ -81,6 +81,7 @@
 /**
  * @typedef {object} BrokerDetails
  * @property {number} id
+ * @property {string | null} release
  * @property {Directory[]} directories Empty if it has not reported them.
  * @property {boolean} counts_traffic
  * @property {number | null} traffic_from_ms The time of its first point.
@@ -284,12 +285,20 @@
  */
 
 /**
+ * `disk_bytes` counts all replicas. The times are null unless all leaders report them, and reads are
+ * known only within `watched_ms`.
  * @typedef {Omit<Topic, "size_bytes" | "bytes_out_per_second"> & {
  *   unreported_partitions: number,
  *   records: number | null,
  *   unstable_records: number | null,
  *   size_bytes: number | null,
  *   node_bytes_out_per_second: number | null,
+ *   disk_bytes: number | null,
+ *   groups: number,
+ *   idle_ms: number | null,
+ *   since_write_ms: number | null,
+ *   since_read_ms: number | null,
+ *   watched_ms: number | null,
  *   tiers?: {remote_bytes: number | null, copy_lag_bytes: number | null, causes: CopyCause[]},
  * }} ClusterTopic
  */
@@ -403,6 +412,7 @@
  * @property {string} text
  * @property {number} size_bytes
  * @property {boolean} truncated
+ * @property {number} [schema_id]
  */
 
 /**
@@ -482,6 +492,29 @@
  */
 
 /**
+ * One client's use of one topic. The figures are null for what it has not done.
+ * @typedef {Record<"topic" | "client_id" | "principal" | "host", string> & Record<
+ *   "since_write_ms" | "in_bytes_per_second" | "since_read_ms" | "out_bytes_per_second",
+ *   number | null
+ * >} TopicClient
+ */
+
+/**
+ * @typedef {Record<
+ *   "principal" | "permission" | "operation" | "resource" | "name" | "pattern" | "host", string
+ * >} Acl
+ */
+
+/**
+ * A name is `<default>` for the default of its kind, and null if the quota's entity lacks the kind.
+ * @typedef {Record<"user" | "client_id" | "ip", string | null> & {
+ *   quota: string, value: number,
+ * }} Quota
+ */
+
+/** @typedef {{name: string, rules: string, topics: number, error: string | null}} Policy */
+
+/**
  * A period in which one cause has delayed clients.
  * @typedef {object} Spike
  * @property {number} start_time_ms
@@ -540,6 +573,12 @@
  *     groups: List<ClusterGroup>,
  *   }>,
  *   "cluster/configs": {broker: number, items: Config[]},
+ *   "cluster/broker-configs": {broker: number, items: Config[]},
+ *   "cluster/topic-clients": List<TopicClient> & {incomplete: boolean, brokers: Clients["brokers"]},
+ *   "cluster/acls": ClusterList<Acl>,
+ *   "cluster/users": ClusterList<{user: string, mechanism: string, iterations: number}>,
+ *   "cluster/quotas": ClusterList<Quota>,
+ *   "cluster/policies": ClusterList<Policy>,
  *   "cluster/records": RecordPage,
  *   "cluster/search": SearchPage,
  *   "cluster/spikes": List<Spike> & {gaps: RecordingGap[]},

@@ -1,15 +1,31 @@
-// The nodes of the cluster, and the disks of its brokers.
+// The nodes of the cluster, the disks of its brokers, and the page of one broker.
 
 import { get } from "./api.js";
-import { badge, bar, card, element, name, table } from "./dom.js";
+import { configsCard, errorNotice } from "./configs.js";
+import {
+  badge,
+  bar,
+  brokerLink,
+  card,
+  element,
+  heading,
+  link,
+  name,
+  navigation,
+  table,
+  tile,
+} from "./dom.js";
 import { byteRate, bytes, count, percent } from "./format.js";
-import { asOf, unreachableBrokers, warnings } from "./snapshot.js";
+import { fragment } from "./route.js";
+import { asOf, notFound, unreachableBrokers, warnings } from "./snapshot.js";
+import { topicsCard } from "./topics.js";
 import { currentTraffic, trafficCards } from "./traffic.js";
 
-/** @import { Broker, Brokers, Cluster, Directory, Health, NodeInfo } from "./api.js" */
+/** @import { Broker, BrokerDetails, Brokers, Cluster, Directory, Health, NodeInfo, Query } from "./api.js" */
 
 /** A disk that is fuller is highlighted. */
 const USED_SHARE_HIGH = 0.85;
+const TABS = { "": "Topics", configs: "Configs" };
 
 /**
  * @param {NodeInfo} node
@@ -18,25 +34,81 @@ const USED_SHARE_HIGH = 0.85;
  */
 export async function brokersPage(node, cluster, health) {
   const brokers = await get("cluster/brokers");
-  const items = brokers.items.flatMap(({ id, directories }) =>
-    directories.map((it) => ({ id, ...it })),
-  );
-  const directories = table({ items }, "No broker has reported its log directories.", [
-    ["Node", (it) => `${it.id}`],
-    ["Directory", (it) => name(it.path)],
-    ["State", directoryState],
-    ["Disk used", (it) => diskUse([it]), "gauge"],
-    ["Logs", (it) => bytes(it.size_bytes), "number"],
-    ["Free", (it) => bytes(it.usable_bytes), "number"],
-    ["Capacity", (it) => bytes(it.total_bytes), "number"],
-  ]);
-  const note = "disk use includes other files; directories can share a disk";
   return [
     ...warnings(brokers.snapshot),
     nodesCard(node, cluster, health, brokers),
     ...trafficCards(brokers, false),
-    card(["Log directories", asOf(brokers.snapshot)], note, 12, directories),
+    directoriesCard(brokers.items, asOf(brokers.snapshot)),
   ];
+}
+
+/**
+ * @param {string} id
+ * @param {Query} query
+ */
+export async function brokerPage(id, query) {
+  const tabs = navigation(TABS, query.tab ?? "", (tab) => fragment("brokers", id, { tab }));
+  tabs.append(
+    ...["Groups", "Clients"].map((it) =>
+      link(fragment(it.toLowerCase(), undefined, { broker: id }), it),
+    ),
+  );
+  if (query.tab) {
+    const configs = await configsCard("cluster/broker-configs", id, query).catch(errorNotice);
+    return [heading("brokers", id, tabs), configs];
+  }
+  const selection = { ...query, broker: id, sort: query.sort ?? "-disk_bytes" };
+  const [node, cluster, brokers, topics] = await Promise.all([
+    get("node"),
+    get("cluster"),
+    get("cluster/brokers"),
+    get("cluster/topics", selection),
+  ]);
+  const broker = cluster.brokers.find((it) => `${it.id}` === id);
+  if (!broker) {
+    return notFound("brokers", id, "No broker with this id is registered.", brokers);
+  }
+  const details = brokers.items.filter((it) => it.id === broker.id);
+  const [bytesIn, bytesOut] = currentTraffic(brokers)?.brokers[broker.id] ?? [];
+  const state = brokerState(broker, unreachableBrokers(node, cluster).includes(broker));
+  return [
+    heading("brokers", id, state, tabs),
+    ...warnings(brokers.snapshot),
+    tile("Release", name(details[0]?.release ?? "–"), broker.endpoints[0] ?? ""),
+    tile("Rack", name(broker.rack ?? "–"), "broker.rack"),
+    tile("Leaders", count(broker.leaders), `of ${count(broker.replicas)} replicas`),
+    tile("Logs", bytes(stored(details[0]?.directories ?? [])), "in all directories"),
+    tile("Bytes in", byteRate(bytesIn), "last 2 s"),
+    tile("Bytes out", byteRate(bytesOut), "last 2 s"),
+    directoriesCard(details, asOf(brokers.snapshot)),
+    topicsCard(topics, selection),
+  ];
+}
+
+/**
+ * @param {BrokerDetails[]} brokers
+ * @param {string} scope
+ */
+function directoriesCard(brokers, scope) {
+  const items = brokers.flatMap(({ id, directories }) =>
+    directories.map((it) => ({ id, used: fullest([it])?.share, ...it })),
+  );
+  const directories = table(
+    { items },
+    "No broker has reported its log directories.",
+    [
+      ["Node", (it) => brokerLink(it.id), "", "id"],
+      ["Directory", (it) => name(it.path), "", "path"],
+      ["State", directoryState, "", "online"],
+      ["Disk used", (it) => diskUse([it]), "gauge", "-used"],
+      ["Logs", (it) => bytes(it.size_bytes), "number", "size_bytes"],
+      ["Free", (it) => bytes(it.usable_bytes), "number", "usable_bytes"],
+      ["Capacity", (it) => bytes(it.total_bytes), "number", "total_bytes"],
+    ],
+    "sort-directories",
+  );
+  const note = "disk use includes other files; directories can share a disk";
+  return card(["Log directories", scope], note, 12, directories);
 }
 
 /**
@@ -53,35 +125,50 @@ export function nodesCard(self, cluster, health, details) {
   const ids = new Set([...brokers.map((it) => it.id), ...(quorum?.voters ?? [])]);
   const items = [...ids]
     .sort((one, other) => one - other)
-    .map((id) => ({
-      id,
-      broker: brokers.find((it) => it.id === id),
-      directories: details?.items.find((it) => it.id === id)?.directories ?? [],
-    }));
-  /** @param {number} id */
-  const title = (id) =>
-    element("span", "", `${id}`, element("span", "muted", id === self.node_id ? " this node" : ""));
-  /** @param {Directory[]} all */
-  const stored = (all) =>
-    all.length > 0 ? all.reduce((sum, it) => sum + (it.size_bytes ?? 0), 0) : null;
+    .map((id) => {
+      const broker = brokers.find((it) => it.id === id);
+      const { directories = [], release = null } = details?.items.find((it) => it.id === id) ?? {};
+      const state = broker ? brokerState(broker, unreachable.includes(broker)) : null;
+      const [role, traffic] = [quorumRole(id, cluster, health), now?.brokers[id]];
+      const [logs, used] = [stored(directories), fullest(directories)?.share];
+      return { id, broker, directories, release, state, role, traffic, logs, used };
+    });
+  /** @type {(id: number, isBroker: boolean) => HTMLElement} */
+  const title = (id, isBroker) => {
+    const mark = element("span", "muted", id === self.node_id ? " this node" : "");
+    return element("span", "", isBroker ? brokerLink(id) : `${id}`, mark);
+  };
   const hasRacks = brokers.some((it) => it.rack !== null);
   const noRack = () => (hasRacks ? badge("warn", "no rack") : "–");
-  const nodes = table({ items }, "The metadata is not loaded yet.", [
-    ["Node", (it) => title(it.id)],
-    ["Address", ({ broker }) => name(broker?.endpoints[0] ?? "–", broker?.endpoints.join("\n"))],
+  const nodes = table(
+    { items },
+    "The metadata is not loaded yet.",
     [
-      "Rack",
-      ({ broker }) => (broker ? (broker.rack === null ? noRack() : name(broker.rack)) : "–"),
+      ["Node", (it) => title(it.id, it.broker !== undefined), "", "id"],
+      [
+        "Address",
+        ({ broker }) => name(broker?.endpoints[0] ?? "–", broker?.endpoints.join("\n")),
+        "",
+        "broker.endpoints.0",
+      ],
+      [
+        "Rack",
+        ({ broker }) => (broker ? (broker.rack === null ? noRack() : name(broker.rack)) : "–"),
+        "",
+        "broker.rack",
+      ],
+      ["Release", (it) => it.release ?? "–", "", "release"],
+      ["Broker", (it) => it.state ?? "–", "", "-state.textContent"],
+      ["Quorum", (it) => it.role, "", "role.textContent"],
+      ["Leaders", (it) => count(it.broker?.leaders), "number", "broker.leaders"],
+      ["Replicas", (it) => count(it.broker?.replicas), "number", "broker.replicas"],
+      ["In", (it) => byteRate(it.traffic?.[0]), "number", "traffic.0"],
+      ["Out", (it) => byteRate(it.traffic?.[1]), "number", "traffic.1"],
+      ["Logs", (it) => bytes(it.logs), "number", "logs"],
+      ["Fullest disk", (it) => diskUse(it.directories), "gauge spaced", "-used"],
     ],
-    ["Broker", ({ broker }) => (broker ? brokerState(broker, unreachable.includes(broker)) : "–")],
-    ["Quorum", (it) => quorumRole(it.id, cluster, health)],
-    ["Leaders", (it) => count(it.broker?.leaders), "number"],
-    ["Replicas", (it) => count(it.broker?.replicas), "number"],
-    ["In", (it) => byteRate(now?.brokers[it.id]?.[0]), "number"],
-    ["Out", (it) => byteRate(now?.brokers[it.id]?.[1]), "number"],
-    ["Logs", (it) => bytes(stored(it.directories)), "number"],
-    ["Fullest disk", (it) => diskUse(it.directories), "gauge spaced"],
-  ]);
+    "sort-nodes",
+  );
   return card(["Nodes", "now"], `quorum epoch ${count(quorum?.epoch)}`, 12, nodes);
 }
 
@@ -143,16 +230,26 @@ function diskUse(directories) {
       ? badge("bad", `${offline} of ${directories.length} offline`)
       : "–";
   }
-  const known = directories.flatMap(({ total_bytes: total, usable_bytes: usable }) =>
-    total && usable !== null ? [{ share: 1 - usable / total, total }] : [],
-  );
-  const [fullest] = known.sort((one, other) => other.share - one.share);
-  if (!fullest) {
+  const disk = fullest(directories);
+  if (!disk) {
     return "–";
   }
-  const { share, total } = fullest;
+  const { share, total } = disk;
   const isFull = directories.some((it) => it.full);
   const color = isFull ? "bad" : share > USED_SHARE_HIGH ? "amber" : "teal";
   const text = `${isFull ? "full, " : ""}${percent(share)} of ${bytes(total)}`;
   return element("div", "usage", bar([{ share, color }]), text);
+}
+
+/** @param {Directory[]} directories */
+function fullest(directories) {
+  const known = directories.flatMap(({ total_bytes: total, usable_bytes: usable }) =>
+    total && usable !== null ? [{ share: 1 - usable / total, total }] : [],
+  );
+  return known.sort((one, other) => other.share - one.share)[0];
+}
+
+/** @param {Directory[]} all */
+function stored(all) {
+  return all.length > 0 ? all.reduce((sum, it) => sum + (it.size_bytes ?? 0), 0) : null;
 }

@@ -1,9 +1,24 @@
-// What the clients of the whole cluster have recently done.
+// What the clients of the whole cluster have recently done, and the page of one.
 
 import { get } from "./api.js";
-import { badge, card, element, link, name, notice, table } from "./dom.js";
+import {
+  badge,
+  brokerLink,
+  card,
+  choices,
+  clientLink,
+  element,
+  heading,
+  link,
+  name,
+  notice,
+  table,
+} from "./dom.js";
 import { byteRate, count, duration, percent, rate, roughDuration, seconds } from "./format.js";
-import { withParams } from "./route.js";
+import { groupColumns } from "./groups.js";
+import { fragment } from "./route.js";
+import { absence } from "./snapshot.js";
+import { clientTopicsCard } from "./topic_clients.js";
 
 /** @import { Client, Clients, Query } from "./api.js" */
 /** @import { Child, Column } from "./dom.js" */
@@ -19,19 +34,38 @@ const NAMES = [
   ["host", "Host", "host"],
 ];
 
-/** @type {[sort: string, title: string, cell: (client: Client) => Child][]} */
+/** @type {Column<Client>[]} */
 const FIGURES = [
-  ["requests", "Requests", requests],
-  ["bytes-in", "In", (it) => byteRate(Math.ceil(it.in_bytes_per_second))],
-  ["bytes-out", "Out", (it) => byteRate(Math.ceil(it.out_bytes_per_second))],
-  ["records", "Records", (it) => rate(it.records_per_second || null)],
-  ["records-per-batch", "Records per batch", (it) => it.records_per_batch?.toFixed(1) ?? "–"],
-  ["connections", "New connections", (it) => count(it.new_connections)],
-  ["producer-ids", "New producer ids", (it) => count(it.new_producer_ids)],
-  ["errors", "Errors", errors],
-  ["throttled", "Throttled", throttled],
-  ["cross-rack", "Across racks", (it) => byteRate(it.cross_rack_bytes_per_second || null)],
-  ["unknown-rack", "Rack unknown", (it) => byteRate(it.unknown_rack_bytes_per_second || null)],
+  ["Requests", requests, "number", "requests_per_second"],
+  ["In", (it) => byteRate(Math.ceil(it.in_bytes_per_second)), "number", "in_bytes_per_second"],
+  ["Out", (it) => byteRate(Math.ceil(it.out_bytes_per_second)), "number", "out_bytes_per_second"],
+  ["Records", (it) => rate(it.records_per_second || null), "number", "records_per_second"],
+  [
+    "Records per batch",
+    (it) => it.records_per_batch?.toFixed(1) ?? "–",
+    "number ascending",
+    "records_per_batch",
+  ],
+  ["New connections", (it) => count(it.new_connections), "number", "new_connections"],
+  ["New producer ids", (it) => count(it.new_producer_ids), "number", "new_producer_ids"],
+  ["Errors", errors, "number", "errors_per_second"],
+  ["Throttled", throttled, "number", "throttled_ms"],
+];
+
+/** @type {Column<Client>[]} */
+const RACKS = [
+  [
+    "Across racks",
+    (it) => byteRate(it.cross_rack_bytes_per_second || null),
+    "number",
+    "cross_rack_bytes_per_second",
+  ],
+  [
+    "Rack unknown",
+    (it) => byteRate(it.unknown_rack_bytes_per_second || null),
+    "number",
+    "unknown_rack_bytes_per_second",
+  ],
 ];
 
 /** @param {Query} query */
@@ -44,8 +78,8 @@ export async function clientsPage(query) {
   const controls = element(
     "div",
     "choices",
-    choices("Group by", "by", GROUPINGS, query),
-    choices("Window", "window", WINDOWS, query),
+    choices("Group by", "by", GROUPINGS),
+    choices("Window", "window", WINDOWS),
   );
   const note = `${missing.length > 0 ? "incomplete" : scope}, last ${span}`;
   return [
@@ -55,49 +89,43 @@ export async function clientsPage(query) {
 }
 
 /**
- * @param {string} label
- * @param {string} key
- * @param {Record<string, string>} titles
+ * @param {string} id It stands for all ids that differ from it only in their numbers.
  * @param {Query} query
  */
-function choices(label, key, titles, query) {
-  const links = Object.entries(titles).map(([value, title]) =>
-    choice(key, value, title, query[key] ?? ""),
-  );
-  return element("nav", "", element("b", "", label), ...links);
-}
-
-/**
- * A link that sets one parameter.
- * @param {string} key
- * @param {string} value
- * @param {string} title
- * @param {string} current
- */
-function choice(key, value, title, current) {
-  const ariaCurrent = value === current ? "true" : null;
-  return Object.assign(link(withParams({ [key]: value }), title), { ariaCurrent });
+export async function clientPage(id, query) {
+  const [activity, topics, groups] = await Promise.all([
+    clientsPage({ ...query, id }),
+    clientTopicsCard(id, query),
+    get("cluster/groups", { client: id, sort: query["sort-groups"] ?? "" }),
+  ]);
+  const none = absence(groups.snapshot, "It is a member of no group");
+  const memberships = table(groups, none, groupColumns(groups), "sort-groups");
+  const note = /[\d*]/.test(id) ? "with the ids that differ only in their numbers" : "";
+  return [heading("clients", id, note), ...activity, topics, card("Groups", "", 12, memberships)];
 }
 
 /**
  * @param {Clients} list
  * @param {Query} query
  */
-function clients(list, { by, sort = "requests" }) {
+function clients(list, { by }) {
   const shown = NAMES.filter(([it]) => !by || by.split(",").includes(it));
   /** @type {Column<Client>[]} */
-  const names = shown.map(([, title, key], index) =>
-    index === 0
-      ? [choice("sort", "name", title, sort), (it) => stacked(nameOf(it, key), software(it))]
-      : [title, (it) => nameOf(it, key)],
-  );
-  /** @type {Column<Client>[]} */
-  const figures = FIGURES.map(([value, title, cell]) => [
-    choice("sort", value, title, sort),
-    cell,
-    "number",
+  const names = shown.map(([, title, key], index) => [
+    title,
+    (it) => (index === 0 ? stacked(nameOf(it, key), software(it)) : nameOf(it, key)),
+    "",
+    key,
   ]);
-  return table(list, "No clients are known for this time.", [...names, ...figures]);
+  /** @param {Client} client */
+  const brokers = (client) =>
+    element("span", "links", ...client.brokers.map((id) => brokerLink(id)));
+  /** @type {Column<Client>[]} */
+  const columns = [...names, ["Brokers", brokers, "", "brokers"], ...FIGURES];
+  if (list.items.some((it) => it.cross_rack_bytes + it.unknown_rack_bytes > 0)) {
+    columns.push(...RACKS);
+  }
+  return table(list, "No clients are known for this time.", columns, "sort");
 }
 
 /**
@@ -106,12 +134,12 @@ function clients(list, { by, sort = "requests" }) {
  */
 function nameOf(client, key) {
   const text = client[key];
-  const example = client.example_id ? `Example id: ${client.example_id}\n` : "";
-  const facts = `${example}Brokers: ${client.brokers.join(", ")}`;
-  if (!text) {
-    return Object.assign(badge("plain", text === null ? "other" : "no id"), { title: facts });
+  const title = client.example_id ? `Example id: ${client.example_id}` : "";
+  if (text === null) {
+    return Object.assign(badge("plain", "other"), { title });
   }
-  return name(text, `${text}\n${facts}`);
+  const filtered = () => link(fragment("clients", undefined, { filter: text }), name(text));
+  return Object.assign(key === "client_id" ? clientLink(text) : filtered(), { title });
 }
 
 /** @param {Client} client */

@@ -1,14 +1,17 @@
 // Building blocks of the pages. Strings only ever become text nodes, never markup.
 
 import { count } from "./format.js";
-import { fragment, withParams } from "./route.js";
+import { currentRoute, fragment, withParams } from "./route.js";
+import { sorted, toggle } from "./sorting.js";
 
 /** @typedef {Node | string} Child */
 /** @typedef {"good" | "warn" | "bad" | "info" | "plain"} Tone */
 
 /**
+ * `field` is what the column is sorted by. A field after `-` descends first, as does a column
+ * whose only class is `number`.
  * @template T
- * @typedef {[title: Child, cell: (item: T) => Child, className?: string]} Column
+ * @typedef {[title: Child, cell: (item: T) => Child, className?: string, field?: string]} Column
  */
 
 /** The length of a full page of the API. */
@@ -36,11 +39,11 @@ export function link(target, text) {
 }
 
 /**
- * A name that is clipped if it is long.
+ * A name. A long one continues on further lines, because names often differ only at their end.
  * @param {string} text
  * @param {string} [title]
  */
-export function name(text, title = text) {
+export function name(text, title = "") {
   return Object.assign(element("bdi", "name", text), { title });
 }
 
@@ -51,6 +54,45 @@ export function name(text, title = text) {
  */
 export function nameLink(page, id) {
   return link(fragment(page, id), name(id || "(empty id)"));
+}
+
+/** @param {string} id A client id, or the pattern of several. */
+export function clientLink(id) {
+  return id ? nameLink("clients", id) : badge("plain", "no id");
+}
+
+/**
+ * @param {number} id
+ * @param {Child} [text]
+ */
+export function brokerLink(id, text = `${id}`) {
+  return link(fragment("brokers", `${id}`), text);
+}
+
+/**
+ * Tabs, of which one is current.
+ * @param {Record<string, string>} titles
+ * @param {string} current
+ * @param {(key: string) => string} target Returns a fragment.
+ */
+export function navigation(titles, current, target) {
+  const links = Object.entries(titles).map(([key, title]) =>
+    Object.assign(link(target(key), title), { ariaCurrent: key === current ? "page" : null }),
+  );
+  return element("nav", "", ...links);
+}
+
+/**
+ * Links that set one parameter of the address.
+ * @param {string} label
+ * @param {string} key
+ * @param {Record<string, string>} titles By value.
+ */
+export function choices(label, key, titles) {
+  const current = currentRoute().params[key] ?? "";
+  const links = navigation(titles, current, (value) => withParams({ [key]: value, skip: "" }));
+  links.prepend(element("b", "", label));
+  return links;
 }
 
 /**
@@ -136,17 +178,19 @@ export function legendEntry(color, ...content) {
 
 /**
  * @template T
- * @param {{items: T[], total?: number}} list
+ * @param {{items: T[], total?: number}} list One with a `total` has been sorted by the API.
  * @param {string} empty The text for a list without items.
  * @param {Column<T>[]} columns
+ * @param {string} [param] The parameter of the address that has the order, if it can be changed.
  */
-export function table({ items, total = items.length }, empty, columns) {
+export function table({ items, total }, empty, columns, param) {
   if (items.length === 0) {
     return element("p", "empty", empty);
   }
-  const rows = items.map((item) => tableRow(item, columns));
-  const result = element("table", "", tableHead(columns), element("tbody", "", ...rows));
-  if (total > items.length) {
+  const ordered = param && total === undefined ? sorted(items, param) : items;
+  const rows = ordered.map((item) => tableRow(item, columns));
+  const result = element("table", "", tableHead(columns, param), element("tbody", "", ...rows));
+  if (total !== undefined && total > items.length) {
     result.createCaption().append(`${items.length} of ${count(total)} shown`);
   }
   return element("div", "scroll", result);
@@ -155,9 +199,16 @@ export function table({ items, total = items.length }, empty, columns) {
 /**
  * @template T
  * @param {Column<T>[]} columns
+ * @param {string} [param]
  */
-export function tableHead(columns) {
-  const titles = columns.map(([title, , className = ""]) => element("th", className, title));
+export function tableHead(columns, param) {
+  const titles = columns.map(([title, , className = "", field]) => {
+    if (!param || !field) {
+      return element("th", className, title);
+    }
+    const { target, direction } = toggle(param, className === "number" ? `-${field}` : field);
+    return Object.assign(element("th", className, link(target, title)), { ariaSort: direction });
+  });
   return element("thead", "", element("tr", "", ...titles));
 }
 
@@ -179,7 +230,7 @@ export function tableRow(item, columns) {
  * @param {Column<T>[]} columns
  */
 export function pagedTable({ items, total, skip = 0 }, empty, columns) {
-  const content = table({ items }, empty, columns);
+  const content = table({ items, total: items.length }, empty, columns, "sort");
   if (total === items.length) {
     return content;
   }

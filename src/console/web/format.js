@@ -59,6 +59,13 @@ export const percent = (share) => (typeof share === "number" ? `${count(share * 
  */
 export const roughDuration = (ms) => duration(ms).replace(/\.\d+/, "");
 
+/**
+ * Takes milliseconds. Brokers count an idle consumer only every ten seconds.
+ * @type {Format}
+ */
+export const ago = (ms) =>
+  typeof ms !== "number" ? UNKNOWN : ms < 15_000 ? "now" : `${roughDuration(ms)} ago`;
+
 /** @param {number} epochMs */
 export const clock = (epochMs) => new Date(epochMs).toLocaleTimeString("en-GB");
 

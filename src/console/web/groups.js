@@ -4,7 +4,9 @@ import { get } from "./api.js";
 import {
   badge,
   bar,
+  brokerLink,
   card,
+  clientLink,
   element,
   heading,
   link,
@@ -23,6 +25,9 @@ import { absence, asOf, notFound, warnings } from "./snapshot.js";
 /** @import { List, Member, Query } from "./api.js" */
 /** @import { Column, Tone } from "./dom.js" */
 
+/** The most topics or members in one cell. */
+const LISTED_MAX = 3;
+
 /** @type {Record<Cause, [Tone, string]>} */
 const CAUSES = {
   open_transaction: ["bad", "Blocked by a transaction"],
@@ -39,7 +44,15 @@ const CAUSES = {
 export async function groupsPage(query) {
   const list = await get("cluster/groups", query);
   const groups = pagedTable(list, absence(list.snapshot, "No groups"), groupColumns(list));
-  const cards = [card("Groups", `blocked first, then by lag; ${asOf(list.snapshot)}`, 12, groups)];
+  const scope = query.broker ? `coordinated by node ${query.broker}; ` : "";
+  const cards = [
+    card(
+      "Groups",
+      `${scope}${query.sort ? "" : "blocked first, then by lag; "}${asOf(list.snapshot)}`,
+      12,
+      groups,
+    ),
+  ];
   // The shards' own reports need no connection and no permission.
   if (list.snapshot.brokers.every((it) => it.error !== null)) {
     const own = await get("groups", query);
@@ -72,7 +85,7 @@ export async function groupPage(id, query) {
     tile("Partitions", count(group.partitions), "assigned or committed"),
     tile("Type", group.type, "group protocol"),
     tile("Assignor", name(group.assignor || "–"), "distributes the partitions"),
-    tile("Coordinator", `Node ${group.coordinator}`, at),
+    tile("Coordinator", brokerLink(group.coordinator, `Node ${group.coordinator}`), at),
     card("Members", at, 12, memberTable(members)),
     card("Partitions", asOf(snapshot), 12, partitionTable(partitions, group)),
   ];
@@ -87,18 +100,29 @@ export function groupColumns(list, isBrief = false) {
   const lagMax = Math.max(...list.items.map((it) => it.known_lag ?? 0));
   /** @type {Column<Group>[]} */
   const details = [
-    ["Type", (it) => it.type],
-    ["Topics", (it) => name(it.topics.join(", "))],
-    ["Partitions", (it) => count(it.partitions), "number"],
+    ["Type", (it) => it.type, "", "type"],
+    ["Topics", (it) => topicLinks(it.topics), "", "topics"],
+    ["Partitions", (it) => count(it.partitions), "number", "partitions"],
   ];
   return [
-    ["Group", (it) => nameLink("groups", it.id)],
-    ["State", (it) => element("span", "badges", state(it), "findings" in it ? diagnosis(it) : "")],
+    ["Group", (it) => nameLink("groups", it.id), "", "id"],
+    [
+      "State",
+      (it) => element("span", "badges", state(it), "findings" in it ? diagnosis(it) : ""),
+      "",
+      "state",
+    ],
     ...(isBrief ? [] : details),
-    ["Members", (it) => count(it.members), "number"],
-    ["Lag", lagText, "number"],
+    ["Members", (it) => count(it.members), "number", "members"],
+    ["Lag", lagText, "number", "known_lag"],
     ["", (it) => bar([{ share: (it.known_lag ?? 0) / lagMax, color: "amber" }]), "gauge"],
   ];
+}
+
+/** @param {string[]} topics The API lists the first 20. */
+function topicLinks(topics) {
+  const links = topics.slice(0, LISTED_MAX).map((it) => element("div", "", nameLink("topics", it)));
+  return element("div", "", ...links, topics.length > LISTED_MAX ? "and more" : "");
 }
 
 /** @param {Group} group */
@@ -135,14 +159,19 @@ function lagText({ lag, known_lag: known }) {
 
 /** @param {List<Member>} list */
 function memberTable(list) {
-  return table(list, "No members.", [
-    ["Client", (it) => name(it.client_id)],
-    ["Member id", (it) => element("bdi", "", it.id), "muted wrapped"],
-    ["Instance id", (it) => name(it.instance_id ?? "–"), "muted"],
-    ["Host", (it) => it.host, "muted"],
-    ["Assignment", assignment, "wrapped"],
-    ["Lag", (it) => count(it.lag), "number"],
-  ]);
+  return table(
+    list,
+    "No members.",
+    [
+      ["Client", (it) => clientLink(it.client_id), "", "client_id"],
+      ["Member id", (it) => element("bdi", "", it.id), "muted wrapped", "id"],
+      ["Instance id", (it) => name(it.instance_id ?? "–"), "muted", "instance_id"],
+      ["Host", (it) => it.host, "muted", "host"],
+      ["Assignment", assignment, "wrapped", "-partitions"],
+      ["Lag", (it) => count(it.lag), "number", "lag"],
+    ],
+    "sort-members",
+  );
 }
 
 /** @param {Member} member */
@@ -176,19 +205,29 @@ function partitionTable(list, { type, findings }) {
     );
   };
   /** @param {GroupPartition} partition */
-  const owners = ({ members }) =>
-    name(
-      members.map((it) => it.client_id || it.id).join(", ") || "–",
-      members.map((it) => it.id).join("\n"),
+  const owners = ({ members }) => {
+    const links = members.slice(0, LISTED_MAX).map((it) =>
+      Object.assign(element("div", "", it.client_id ? clientLink(it.client_id) : name(it.id)), {
+        title: it.id,
+      }),
     );
+    return members.length === 0
+      ? "–"
+      : element("div", "", ...links, members.length > LISTED_MAX ? "and more" : "");
+  };
   return pagedTable(list, "No partitions.", [
-    ["Topic", (it) => nameLink("topics", it.topic)],
-    ["Partition", (it) => `${it.partition}`],
-    ["Assigned to", owners],
-    [type === "share" ? "Start offset" : "Committed", (it) => count(it.committed_offset), "number"],
-    ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["End offset", (it) => count(it.high_watermark), "number"],
-    ["Lag", (it) => element("b", "", it.lag === null ? "unknown" : count(it.lag)), "number"],
-    ["Cause", cause, "spaced"],
+    ["Topic", (it) => nameLink("topics", it.topic), "", "topic"],
+    ["Partition", (it) => `${it.partition}`, "", "partition"],
+    ["Assigned to", owners, "", "members.0.client_id"],
+    [
+      type === "share" ? "Start offset" : "Committed",
+      (it) => count(it.committed_offset),
+      "number",
+      "committed_offset",
+    ],
+    ["Last stable offset", (it) => count(it.last_stable_offset), "number", "last_stable_offset"],
+    ["End offset", (it) => count(it.high_watermark), "number", "high_watermark"],
+    ["Lag", (it) => element("b", "", it.lag === null ? "unknown" : count(it.lag)), "number", "lag"],
+    ["Cause", cause, "spaced", "cause"],
   ]);
 }

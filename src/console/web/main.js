@@ -1,8 +1,8 @@
 // Chooses the page from the URL's fragment and keeps it up to date.
 
 import { get, StatusError } from "./api.js";
-import { brokersPage } from "./brokers.js";
-import { clientsPage } from "./clients.js";
+import { brokerPage, brokersPage } from "./brokers.js";
+import { clientPage, clientsPage } from "./clients.js";
 import { element, notice } from "./dom.js";
 import { roughDuration, sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
@@ -10,7 +10,8 @@ import { healthBadge } from "./health.js";
 import { movesPage } from "./moves.js";
 import { overview } from "./overview.js";
 import { requestsPage } from "./requests.js";
-import { currentRoute, fragment, withParams } from "./route.js";
+import { currentRoute, withParams } from "./route.js";
+import { aclsPage, policiesPage, quotasPage, RULES, usersPage } from "./rules.js";
 import { topicPage, topicsPage } from "./topics.js";
 import { transactionPage, transactionsPage } from "./transactions.js";
 
@@ -27,13 +28,19 @@ const LISTS = new Map([
   ["moves", movesPage],
   ["clients", clientsPage],
   ["requests", requestsPage],
+  ["acls", aclsPage],
+  ["users", usersPage],
+  ["quotas", quotasPage],
+  ["policies", policiesPage],
 ]);
 
 /** @type {Map<string, (id: string, query: Query) => Promise<HTMLElement[]>>} */
 const DETAILS = new Map([
+  ["brokers", brokerPage],
   ["topics", topicPage],
   ["groups", groupPage],
   ["transactions", transactionPage],
+  ["clients", clientPage],
 ]);
 
 const view = byId("view");
@@ -43,33 +50,53 @@ const filter = /** @type {HTMLInputElement} */ (byId("filter"));
 /** Identifies the latest refresh, so that an earlier one cannot overwrite it. */
 let generation = 0;
 let timer = 0;
-/** The page to which the filter's text applies. */
-let filtered = "";
 /** Whether the view shows the current address. */
 let isShown = false;
 
-addEventListener("hashchange", () => {
-  const { page, id } = currentRoute();
-  if (fragment(page, id) !== filtered) {
-    filter.value = "";
+addEventListener("hashchange", (event) => {
+  // Another order leaves the table where it is.
+  const place = (/** @type {string} */ url) => url.replace(/[?&]sort[^&]*/g, "").replace("?", "&");
+  if (!event.oldURL || place(event.oldURL) !== place(event.newURL)) {
+    scrollTo(0, 0);
   }
-  isShown = false;
-  scrollTo(0, 0);
-  refresh();
+  open();
 });
 filter.addEventListener("input", () => {
-  const { page, id } = currentRoute();
-  filtered = fragment(page, id);
-  history.replaceState(null, "", `#${withParams({ skip: "" })}`);
-  refresh();
+  history.replaceState(null, "", `#${withParams({ filter: filter.value, skip: "" })}`);
+  open();
 });
-refresh();
+open();
+
+function open() {
+  const text = currentRoute().params.filter ?? "";
+  // An assignment would move the cursor.
+  if (filter.value !== text) {
+    filter.value = text;
+  }
+  isShown = false;
+  refresh();
+}
+
+/**
+ * What the filter applies to, if the page has one.
+ * @param {Route} route
+ */
+function filterSubject({ page, id, params }) {
+  if (id === undefined) {
+    return LISTS.has(page) ? "name" : undefined;
+  }
+  const subjects = new Map([
+    ["groups", "topic or member"],
+    ["brokers", "topic"],
+  ]);
+  return params.tab === "configs" ? "config" : subjects.get(page);
+}
 
 async function refresh() {
   clearTimeout(timer);
   const current = ++generation;
   const route = currentRoute();
-  const { page, id, params } = route;
+  const { page, params } = route;
   view.ariaBusy = `${!isShown}`;
   try {
     const [node, cluster, health] = await Promise.all([
@@ -78,14 +105,15 @@ async function refresh() {
       get("cluster/health").catch(() => null),
     ]);
     if (current === generation) {
-      showHeader(node, cluster, health, LISTS.has(page) || page === "brokers" ? page : "overview");
+      const known = LISTS.has(page) || page === "brokers" ? page : "overview";
+      showHeader(node, cluster, health, known in RULES ? "acls" : known);
     }
     // Configs and records cost a connection to a broker, so they are loaded once.
     const cards =
       isShown && params.tab ? null : await render(route, node, cluster, health).catch(statusNotice);
     if (current === generation) {
-      filter.hidden = id === undefined ? !LISTS.has(page) : page !== "groups";
-      filter.placeholder = id === undefined ? "Filter by name" : "Filter by topic or member";
+      filter.hidden = !filterSubject(route);
+      filter.placeholder = `Filter by ${filterSubject(route)}`;
       if (cards) {
         showCards(cards);
       }
@@ -112,8 +140,7 @@ async function refresh() {
  * @param {Health | null} health
  */
 function render({ page, id, params }, node, cluster, health) {
-  const query = { ...params, filter: filter.value };
-  const cards = id === undefined ? LISTS.get(page)?.(query) : DETAILS.get(page)?.(id, query);
+  const cards = id === undefined ? LISTS.get(page)?.(params) : DETAILS.get(page)?.(id, params);
   return cards ?? (page === "brokers" ? brokersPage : overview)(node, cluster, health);
 }
 

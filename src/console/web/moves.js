@@ -50,14 +50,19 @@ export async function movesPage(query) {
   const isFrozen = cluster.quorum?.has_live_leader === false;
   const hasStall = list.items.some((it) => it.stall);
   const moves = pagedTable(list, "No partition is being reassigned.", [
-    ["Topic", (it) => nameLink("topics", it.topic)],
-    ["Partition", (it) => `${it.partition}`],
-    ["From", (it) => it.replicas.filter((id) => !it.adding.includes(id)).join(", ")],
-    ["To", (it) => it.replicas.filter((id) => !it.removing.includes(id)).join(", ")],
-    ["Size", (it) => bytes(it.size_bytes), "number"],
-    ["Left to copy", (it) => bytes(it.remaining_bytes), "number"],
+    ["Topic", (it) => nameLink("topics", it.topic), "", "topic"],
+    ["Partition", (it) => `${it.partition}`, "", "partition"],
+    [
+      "From",
+      (it) => it.replicas.filter((id) => !it.adding.includes(id)).join(", "),
+      "",
+      "removing",
+    ],
+    ["To", (it) => it.replicas.filter((id) => !it.removing.includes(id)).join(", "), "", "adding"],
+    ["Size", (it) => bytes(it.size_bytes), "number", "size_bytes"],
+    ["Left to copy", (it) => bytes(it.remaining_bytes), "number", "remaining_bytes"],
     ["Progress", progress, "spaced"],
-    ["State", state, "wrapped"],
+    ["State", state, "wrapped", "stall.reason"],
   ]);
   return [
     ...warnings(list.snapshot),

@@ -208,17 +208,42 @@ function diskCards({ node_id: id, log_dirs: items }) {
   /** @type {(perSecond: number | null, meanMs: number | null) => string} */
   const calls = (perSecond, meanMs) =>
     meanMs === null ? rate(perSecond) : `${rate(perSecond)}, ${duration(meanMs)} each`;
-  const content = table({ items }, "", [
-    ["Log directory", (it) => it.path + (it.online ? (it.full ? " (full)" : "") : " (offline)")],
-    ["Appends", (it) => byteRate(it.write_bytes_per_second), "number"],
-    ["Dirty", (it) => `${bytes(it.dirty_bytes)} of ${bytes(it.dirty_limit_bytes)}`, "number"],
-    ["Write-backs", (it) => calls(it.write_backs_per_second, it.write_back_mean_ms), "number"],
-    ["Syncs", (it) => calls(it.syncs_per_second, it.sync_mean_ms), "number"],
-    ["Blocked logs", (it) => count(it.blocked_logs), "number"],
-    ["Deferred seals", (it) => count(it.deferred_seals), "number"],
-    ["Compactions", (it) => count(it.compactions_running), "number"],
-    ["Pending removal", (it) => bytes(it.pending_removal_bytes), "number"],
-  ]);
+  const content = table(
+    { items },
+    "",
+    [
+      [
+        "Log directory",
+        (it) => it.path + (it.online ? (it.full ? " (full)" : "") : " (offline)"),
+        "",
+        "path",
+      ],
+      ["Appends", (it) => byteRate(it.write_bytes_per_second), "number", "write_bytes_per_second"],
+      [
+        "Dirty",
+        (it) => `${bytes(it.dirty_bytes)} of ${bytes(it.dirty_limit_bytes)}`,
+        "number",
+        "dirty_bytes",
+      ],
+      [
+        "Write-backs",
+        (it) => calls(it.write_backs_per_second, it.write_back_mean_ms),
+        "number",
+        "write_backs_per_second",
+      ],
+      ["Syncs", (it) => calls(it.syncs_per_second, it.sync_mean_ms), "number", "syncs_per_second"],
+      ["Blocked logs", (it) => count(it.blocked_logs), "number", "blocked_logs"],
+      ["Deferred seals", (it) => count(it.deferred_seals), "number", "deferred_seals"],
+      ["Compactions", (it) => count(it.compactions_running), "number", "compactions_running"],
+      [
+        "Pending removal",
+        (it) => bytes(it.pending_removal_bytes),
+        "number",
+        "pending_removal_bytes",
+      ],
+    ],
+    "sort-disks",
+  );
   return items.length > 0 ? [card("Disks", `node ${id}, last 1 s`, 12, content)] : [];
 }
 

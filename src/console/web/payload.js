@@ -47,6 +47,10 @@ export function payload(content) {
   const isJson = !isHex && isDocument(content);
   const text = isHex ? content.text.replace(/..(?!$)/g, "$& ") : content.text;
   const label = isHex ? [badge("plain", "hex"), " "] : [];
+  if (content.schema_id !== undefined) {
+    const title = "The first five bytes have the format of a schema registry's serializers.";
+    label.unshift(Object.assign(badge("info", `schema ${content.schema_id}`), { title }), " ");
+  }
   const isLong = text.length > PREVIEW_LENGTH;
   if (!isLong && !isJson) {
     return element("span", "", ...label, element("code", "", text));

@@ -1,8 +1,9 @@
 // The requests that this node has served.
 
 import { get } from "./api.js";
-import { badge, bar, card, element, legendEntry, name, table } from "./dom.js";
+import { badge, bar, card, clientLink, element, legendEntry, link, name, table } from "./dom.js";
 import { clock, count, duration, rate, seconds } from "./format.js";
+import { fragment } from "./route.js";
 
 /** @import { Api, List, Query, SlowRequest } from "./api.js" */
 
@@ -43,35 +44,71 @@ function apis(list, window) {
   /** @param {Record<string, number>} counts */
   const errors = (counts) => {
     const each = Object.entries(counts);
-    const sum = each.reduce((sum, [, errors]) => sum + errors, 0);
-    return name(count(sum), each.map(([code, errors]) => `${code}: ${errors}`).join("\n"));
+    return name(count(sum(counts)), each.map(([code, errors]) => `${code}: ${errors}`).join("\n"));
   };
-  return table(list, "No requests.", [
-    ["API", (it) => (it.api === "Fetch" ? "Fetch (metadata log)" : it.api)],
-    ["Requests since start", (it) => count(it.requests), "number"],
-    ["Errors since start", (it) => errors(it.failures), "number"],
-    [`Errors, ${window}`, (it) => errors(it.recent_failures), "number"],
-    ["Rate", (it) => rate(it.requests_per_second), "number"],
-    ["p50", (it) => duration(total(it)?.p50_ms), "number"],
-    ["p99", (it) => duration(total(it)?.p99_ms), "number"],
-    ["Max", (it) => duration(total(it)?.max_ms), "number"],
-    ["Share of the time", (it) => stageBar(means(it), total(it)?.mean_ms ?? 0), "stages"],
-  ]);
+  /** @param {Record<string, number>} counts */
+  const sum = (counts) => Object.values(counts).reduce((sum, it) => sum + it, 0);
+  const items = list.items.map((it) => ({
+    ...it,
+    time: total(it),
+    failed: sum(it.failures),
+    recently_failed: sum(it.recent_failures),
+  }));
+  return table(
+    { items },
+    "No requests.",
+    [
+      ["API", (it) => (it.api === "Fetch" ? "Fetch (metadata log)" : it.api), "", "api"],
+      ["Requests since start", (it) => count(it.requests), "number", "requests"],
+      ["Errors since start", (it) => errors(it.failures), "number", "failed"],
+      [`Errors, ${window}`, (it) => errors(it.recent_failures), "number", "recently_failed"],
+      ["Rate", (it) => rate(it.requests_per_second), "number", "requests_per_second"],
+      ["p50", (it) => duration(total(it)?.p50_ms), "number", "time.p50_ms"],
+      ["p99", (it) => duration(total(it)?.p99_ms), "number", "time.p99_ms"],
+      ["Max", (it) => duration(total(it)?.max_ms), "number", "time.max_ms"],
+      ["Share of the time", (it) => stageBar(means(it), total(it)?.mean_ms ?? 0), "stages"],
+    ],
+    "sort",
+  );
 }
 
 /** @param {List<SlowRequest>} list */
 function slowRequests(list) {
   const slowest = list.items[0]?.total_ms ?? 0;
-  return table(list, "No recent requests.", [
-    ["Time", (it) => clock(it.completed_ms), "muted"],
-    ["API", (it) => element("span", "badges", it.api, it.error ? badge("bad", it.error) : "")],
-    ["Client", (it) => name(it.client_id, `${it.client_id}\n${it.principal} on ${it.listener}`)],
-    ["Address", (it) => it.address, "muted"],
-    ["Partition", (it) => name(it.partition ?? "–")],
-    ["Total", (it) => duration(it.total_ms), "number"],
-    ["Stages", (it) => stageBar(it.stages, slowest), "stages"],
-    ["Longest stage", longestStage],
-  ]);
+  return table(
+    { items: list.items },
+    "No recent requests.",
+    [
+      ["Time", (it) => clock(it.completed_ms), "muted", "-completed_ms"],
+      [
+        "API",
+        (it) => element("span", "badges", it.api, it.error ? badge("bad", it.error) : ""),
+        "",
+        "api",
+      ],
+      [
+        "Client",
+        (it) =>
+          Object.assign(clientLink(it.client_id), { title: `${it.principal} on ${it.listener}` }),
+        "",
+        "client_id",
+      ],
+      ["Address", (it) => it.address, "muted", "address"],
+      [
+        "Partition",
+        (it) =>
+          it.partition
+            ? link(fragment("topics", it.partition.replace(/-\d+$/, "")), name(it.partition))
+            : "–",
+        "",
+        "partition",
+      ],
+      ["Total", (it) => duration(it.total_ms), "number", "total_ms"],
+      ["Stages", (it) => stageBar(it.stages, slowest), "stages"],
+      ["Longest stage", longestStage],
+    ],
+    "sort-slow",
+  );
 }
 
 /** @param {SlowRequest} request */

@@ -1,7 +1,7 @@
 // The cluster's latency spikes and their causes, as `corelane cluster explain` gives them.
 
 import { get } from "./api.js";
-import { badge, card, element, table } from "./dom.js";
+import { badge, brokerLink, card, element, table } from "./dom.js";
 import { clock, duration } from "./format.js";
 
 /** @import { Resources, Spike } from "./api.js" */
@@ -40,13 +40,18 @@ export function spikeBands() {
 
 /** @param {number} sinceMs The start of the chart. What a recording lacks before it is no gap. */
 export function spikesCard(sinceMs) {
-  const content = table(latest ?? { items: [] }, latest ? "No spikes were recorded." : status, [
-    ["Time", (it) => clock(it.start_time_ms), "muted"],
-    ["Length", (it) => duration(it.length_ms || null), "number"],
-    ["Cause", (it) => badge(it.cause === "unknown" ? "plain" : "warn", cause(it))],
-    ["Where", (it) => `node ${it.node}`],
-    ["Explanation", (it) => it.explanation, "wrapped sentence"],
-  ]);
+  const content = table(
+    { items: latest?.items ?? [] },
+    latest ? "No spikes were recorded." : status,
+    [
+      ["Time", (it) => clock(it.start_time_ms), "muted", "-start_time_ms"],
+      ["Length", (it) => duration(it.length_ms || null), "number", "length_ms"],
+      ["Cause", (it) => badge(it.cause === "unknown" ? "plain" : "warn", cause(it)), "", "cause"],
+      ["Where", (it) => brokerLink(it.node, `node ${it.node}`), "", "node"],
+      ["Explanation", (it) => it.explanation, "wrapped sentence", "explanation"],
+    ],
+    "sort-spikes",
+  );
   const gaps = (latest?.gaps ?? [])
     .filter((it) => (it.complete_since_time_ms ?? Infinity) > sinceMs)
     .map((it) => element("div", "note gap", it.gap));

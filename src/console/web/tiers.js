@@ -63,16 +63,31 @@ export function tierCards({ tiers }, partitions) {
     return [];
   }
   const items = partitions.flatMap((it) => (it.tiers ? [{ ...it, ...it.tiers }] : []));
-  const content = table({ items }, "No leader has reported its tiers.", [
-    ["Partition", (it) => `${it.partition}`],
-    ["Remote offsets", (it) => range(it.start_offset, it.remote_end_offset), "number"],
-    ["Remote segments", (it) => count(it.remote_segments), "number"],
-    ["Remote size", (it) => bytes(it.remote_bytes), "number"],
-    ["Local offsets", (it) => range(it.local_start_offset, it.high_watermark), "number"],
-    ["Local size", (it) => bytes(it.size_bytes), "number"],
-    ["Copy lag", (it) => bytes(it.copy_lag_bytes), "number"],
-    ["Cause", causeBadge, "spaced"],
-  ]);
+  const content = table(
+    { items },
+    "No leader has reported its tiers.",
+    [
+      ["Partition", (it) => `${it.partition}`, "", "partition"],
+      [
+        "Remote offsets",
+        (it) => range(it.start_offset, it.remote_end_offset),
+        "number",
+        "remote_end_offset",
+      ],
+      ["Remote segments", (it) => count(it.remote_segments), "number", "remote_segments"],
+      ["Remote size", (it) => bytes(it.remote_bytes), "number", "remote_bytes"],
+      [
+        "Local offsets",
+        (it) => range(it.local_start_offset, it.high_watermark),
+        "number",
+        "local_start_offset",
+      ],
+      ["Local size", (it) => bytes(it.size_bytes), "number", "size_bytes"],
+      ["Copy lag", (it) => bytes(it.copy_lag_bytes), "number", "copy_lag_bytes"],
+      ["Cause", causeBadge, "spaced", "cause"],
+    ],
+    "sort-tiers",
+  );
   const note = `${bytes(tiers.remote_bytes)} remote, ${bytes(tiers.copy_lag_bytes)} to copy`;
   return [card("Tiers", note, 12, content)];
 }

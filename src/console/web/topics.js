@@ -1,44 +1,70 @@
 // The list of topics, and the page of one topic.
 
-import { get, StatusError } from "./api.js";
+import { get } from "./api.js";
+import { configsCard, errorNotice } from "./configs.js";
 import {
   badge,
+  brokerLink,
   card,
+  choices,
   element,
   heading,
   link,
+  name,
   nameLink,
-  notice,
+  navigation,
   pagedTable,
   table,
   tile,
 } from "./dom.js";
-import { byteRate, bytes, clock, count, duration, rate, sentence } from "./format.js";
+import { ago, byteRate, bytes, clock, count, rate, roughDuration } from "./format.js";
 import { groupColumns } from "./groups.js";
 import { recordsCard } from "./records.js";
-import { fragment } from "./route.js";
+import { fragment, withParams } from "./route.js";
 import { searchCards } from "./search.js";
 import { absence, asOf, notFound, rateWindow, warnings } from "./snapshot.js";
 import { copyFailures, remoteSize, tierCards } from "./tiers.js";
+import { topicClientsCard } from "./topic_clients.js";
 
-/** @import { ClusterPartition, ClusterTopic, Config, List, Query, Snapshot } from "./api.js" */
+/** @import { ClusterList, ClusterPartition, ClusterTopic, List, Query, Snapshot } from "./api.js" */
 /** @import { Column } from "./dom.js" */
 /** @import { Format } from "./format.js" */
 
 const TABS = { "": "Partitions", configs: "Configs", records: "Records", search: "Search" };
 
+const UNUSED = { "": "All topics", 3600000: "1 h", 86400000: "1 d", 604800000: "7 d" };
+
 /** @param {Query} query */
 export async function topicsPage(query) {
   const list = await get("cluster/topics", query);
+  return [...warnings(list.snapshot), topicsCard(list, query)];
+}
+
+/**
+ * @param {ClusterList<ClusterTopic>} list
+ * @param {Query} query
+ */
+export function topicsCard(list, query) {
   const columns = topicColumns(list.snapshot);
   if (list.items.some((it) => it.tiers)) {
     /** @param {ClusterTopic} it */
     const remote = (it) => remoteSize(it, sum(it, bytes, it.tiers?.remote_bytes ?? null));
-    columns.push(["Remote", remote, "number"]);
+    columns.push(["Remote", remote, "number", "tiers.remote_bytes"]);
   }
-  const topics = pagedTable(list, "No topics.", columns);
-  const note = `sizes count one replica; ${asOf(list.snapshot)}`;
-  return [...warnings(list.snapshot), card("Topics", note, 12, topics)];
+  const controls = element("div", "choices", choices("Unused for", "unused_ms", UNUSED));
+  if (query.policy) {
+    controls.prepend(link(withParams({ policy: "", skip: "" }), name(`Policy ${query.policy} ×`)));
+  }
+  const replicas = query.broker ? `those on node ${query.broker}` : "all";
+  const notes = [`Size counts one replica, and Disk counts ${replicas}.`];
+  const watchedMs = Math.min(...list.items.map((it) => it.watched_ms ?? Infinity));
+  if (watchedMs < Number(query.unused_ms)) {
+    const time = roughDuration(watchedMs);
+    notes.push(`Reads are known only for the last ${time}, since a broker started.`);
+  }
+  const empty = query.unused_ms ? "No topic is known to be unused for so long." : "No topics.";
+  const content = [element("div", "note", notes.join(" ")), pagedTable(list, empty, columns)];
+  return card(["Topics", asOf(list.snapshot)], controls, 12, ...content);
 }
 
 /**
@@ -50,10 +76,14 @@ export async function topicPage(id, query) {
     return [heading("topics", id, tabs(id, query.tab)), ...searchCards(id, query)];
   }
   if (query.tab) {
-    const content = query.tab === "records" ? recordsCard(id, query) : configsCard(id);
+    const content =
+      query.tab === "records" ? recordsCard(id, query) : configsCard("cluster/configs", id, query);
     return [heading("topics", id, tabs(id, query.tab)), await content.catch(errorNotice)];
   }
-  const found = await get("cluster/topic", { ...query, id });
+  const [found, clients] = await Promise.all([
+    get("cluster/topic", { ...query, id }),
+    topicClientsCard(id, query),
+  ]);
   if (!("topic" in found)) {
     return notFound("topics", id, "This topic does not exist.", found);
   }
@@ -61,17 +91,25 @@ export async function topicPage(id, query) {
   const at = `at ${clock(snapshot.time_ms)}`;
   const size = topic.tiers ? "Local size" : "Size";
   const none = absence(snapshot, "No group reads this topic");
-  const consumers = table(groups, none, groupColumns(groups));
+  const consumers = table(groups, none, groupColumns(groups), "sort-groups");
   return [
     heading("topics", id, health(topic), tabs(id, "")),
     ...warnings(snapshot),
     ...copyFailures(topic),
     tile("Partitions", count(topic.partitions), `replication factor ${topic.replication_factor}`),
     tile("Records", sum(topic, count, topic.records), `by offsets, ${at}`),
-    tile(size, sum(topic, bytes, topic.size_bytes), `one replica, ${at}`),
+    tile(
+      size,
+      sum(topic, bytes, topic.size_bytes),
+      `one replica; ${bytes(topic.disk_bytes)} for all`,
+    ),
     tile("Records in", sum(topic, rate, topic.messages_in_per_second), rateWindow(snapshot)),
     tile("Bytes in", sum(topic, byteRate, topic.bytes_in_per_second), rateWindow(snapshot)),
     tile("Held by transactions", sum(topic, count, topic.unstable_records), `records, ${at}`),
+    ...(topic.watched_ms === null
+      ? []
+      : [element("div", "note span-12", lastUse(topic, topic.watched_ms))]),
+    clients,
     card("Consumers", `lag in this topic, ${at}`, 12, consumers),
     card("Partitions", asOf(snapshot), 12, partitionTable(id, partitions, snapshot)),
     ...tierCards(topic, partitions.items),
@@ -86,24 +124,55 @@ export function topicColumns(snapshot, isBrief = false) {
   const window = rateWindow(snapshot);
   /** @type {(Column<ClusterTopic> | false)[]} */
   const columns = [
-    ["Topic", (it) => nameLink("topics", it.name)],
-    ["ISR", health],
-    ["Partitions", (it) => count(it.partitions), "number"],
-    !isBrief && ["Replication factor", (it) => count(it.replication_factor), "number"],
+    ["Topic", (it) => nameLink("topics", it.name), "", "name"],
+    ["ISR", health, "", "-under_replicated_partitions"],
+    ["Partitions", (it) => count(it.partitions), "number", "partitions"],
+    !isBrief && [
+      "Replication factor",
+      (it) => count(it.replication_factor),
+      "number",
+      "replication_factor",
+    ],
     !isBrief && [
       `Records in, ${window}`,
       (it) => sum(it, rate, it.messages_in_per_second),
       "number",
+      "messages_in_per_second",
     ],
-    [`Bytes in, ${window}`, (it) => sum(it, byteRate, it.bytes_in_per_second), "number"],
+    [
+      `Bytes in, ${window}`,
+      (it) => sum(it, byteRate, it.bytes_in_per_second),
+      "number",
+      "bytes_in_per_second",
+    ],
     !isBrief && [
       "Out of this node, last 1 s",
       (it) => byteRate(it.node_bytes_out_per_second),
       "number",
+      "node_bytes_out_per_second",
     ],
-    ["Size", (it) => sum(it, bytes, it.size_bytes), "number"],
+    ["Size", (it) => sum(it, bytes, it.size_bytes), "number", "size_bytes"],
+    !isBrief && ["Disk", (it) => bytes(it.disk_bytes), "number", "disk_bytes"],
+    !isBrief && ["Groups", (it) => count(it.groups), "number", "groups"],
+    !isBrief && ["Last used", lastUsed, "number", "idle_ms"],
   ];
   return columns.filter((it) => it !== false);
+}
+
+/** @param {ClusterTopic} topic */
+function lastUsed({ idle_ms: idleMs, since_write_ms: writeMs, since_read_ms: readMs }) {
+  return idleMs && writeMs === null && readMs === null
+    ? badge("plain", "no known use")
+    : ago(idleMs);
+}
+
+/**
+ * @param {ClusterTopic} topic
+ * @param {number} watchedMs
+ */
+function lastUse({ since_write_ms: writeMs, since_read_ms: readMs }, watchedMs) {
+  const read = readMs === null ? `none in the last ${roughDuration(watchedMs)}` : ago(readMs);
+  return `Last write: ${writeMs === null ? "never" : ago(writeMs)}. Last read: ${read}.`;
 }
 
 /**
@@ -141,12 +210,7 @@ function health(topic) {
  * @param {string} current
  */
 function tabs(id, current) {
-  const links = Object.entries(TABS).map(([tab, title]) =>
-    Object.assign(link(fragment("topics", id, { tab }), title), {
-      ariaCurrent: tab === current ? "page" : null,
-    }),
-  );
-  return element("nav", "", ...links);
+  return navigation(TABS, current, (tab) => fragment("topics", id, { tab }));
 }
 
 /**
@@ -159,9 +223,13 @@ function partitionTable(topic, list, snapshot) {
   const replicas = ({ replicas, isr }) =>
     replicas.map((id) => {
       if (snapshot.unreachable.includes(id)) {
-        return badge("bad", `node ${id} unreachable`);
+        return brokerLink(id, badge("bad", `node ${id} unreachable`));
       }
-      return isr.includes(id) ? badge("good", `${id}`) : badge("warn", `node ${id} out of sync`);
+      const isInSync = isr.includes(id);
+      return brokerLink(
+        id,
+        isInSync ? badge("good", `${id}`) : badge("warn", `node ${id} out of sync`),
+      );
     });
   /** @param {ClusterPartition} partition */
   const open = ({ transaction, open_producer_id: producer }) => {
@@ -171,16 +239,27 @@ function partitionTable(topic, list, snapshot) {
     return producer === null ? "–" : `producer ${producer}`;
   };
   return pagedTable(list, "No partitions.", [
-    ["Partition", (it) => `${it.partition}`],
-    ["Leader", (it) => element("span", "badges", `${it.leader ?? "none"}`, outage(it))],
-    ["Replicas and ISR", (it) => element("span", "badges", ...replicas(it))],
-    ["Leader epoch", (it) => count(it.leader_epoch), "number"],
-    ["Start offset", (it) => count(it.start_offset), "number"],
-    ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["End offset", (it) => count(it.high_watermark), "number"],
-    [`Records in, ${rateWindow(snapshot)}`, (it) => rate(it.messages_in_per_second), "number"],
-    ["Size", (it) => bytes(it.size_bytes), "number"],
-    ["Open transaction", open, "spaced"],
+    ["Partition", (it) => `${it.partition}`, "", "partition"],
+    [
+      "Leader",
+      (it) =>
+        element("span", "badges", it.leader === null ? "none" : brokerLink(it.leader), outage(it)),
+      "",
+      "leader",
+    ],
+    ["Replicas and ISR", (it) => element("span", "badges", ...replicas(it)), "", "replicas"],
+    ["Leader epoch", (it) => count(it.leader_epoch), "number", "leader_epoch"],
+    ["Start offset", (it) => count(it.start_offset), "number", "start_offset"],
+    ["Last stable offset", (it) => count(it.last_stable_offset), "number", "last_stable_offset"],
+    ["End offset", (it) => count(it.high_watermark), "number", "high_watermark"],
+    [
+      `Records in, ${rateWindow(snapshot)}`,
+      (it) => rate(it.messages_in_per_second),
+      "number",
+      "messages_in_per_second",
+    ],
+    ["Size", (it) => bytes(it.size_bytes), "number", "size_bytes"],
+    ["Open transaction", open, "spaced", "open_producer_id"],
     [
       "",
       (it) =>
@@ -196,41 +275,4 @@ function outage({ condition }) {
     return badge("bad", "refuses acks=all");
   }
   return condition === "offline" ? badge("bad", "offline") : "";
-}
-
-/** @param {string} id */
-async function configsCard(id) {
-  const configs = await get("cluster/configs", { id });
-  const content = table(configs, "No configs.", [
-    ["Config", (it) => it.name],
-    ["Value", configValue, "wrapped"],
-    ["Set by", (it) => (it.source === "default" ? it.source : badge("info", it.source)), "muted"],
-  ]);
-  return card(
-    "Configs",
-    `in effect on node ${configs.broker}, at ${clock(Date.now())}`,
-    12,
-    content,
-  );
-}
-
-/** @param {Config} config */
-function configValue({ name, value, sensitive }) {
-  if (sensitive) {
-    return badge("plain", "hidden");
-  }
-  const number = Number(value);
-  const format = name.endsWith(".ms") ? duration : name.endsWith(".bytes") ? bytes : null;
-  // The largest 64-bit value means no limit.
-  const hint =
-    format && number >= 1000 && Number.isSafeInteger(number) ? ` (${format(number)})` : "";
-  return element("span", "", element("code", "", value ?? "–"), element("span", "muted", hint));
-}
-
-/** @param {unknown} error */
-function errorNotice(error) {
-  if (error instanceof StatusError) {
-    return notice(error.status === 403 ? "info" : "warn", "Not available", sentence(error.message));
-  }
-  throw error;
 }

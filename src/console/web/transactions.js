@@ -1,7 +1,18 @@
 // The list of open transactions, and the page of one.
 
 import { get } from "./api.js";
-import { badge, bar, card, element, heading, nameLink, pagedTable, table, tile } from "./dom.js";
+import {
+  badge,
+  bar,
+  brokerLink,
+  card,
+  element,
+  heading,
+  nameLink,
+  pagedTable,
+  table,
+  tile,
+} from "./dom.js";
 import { clock, count, duration } from "./format.js";
 import { groupColumns } from "./groups.js";
 import { absence, asOf, notFound, warnings } from "./snapshot.js";
@@ -13,19 +24,19 @@ const EMPTY = "No open transactions";
 
 /** @type {Column<Transaction>[]} */
 const COLUMNS = [
-  ["Transactional id", (it) => nameLink("transactions", it.id)],
-  ["State", state],
-  ["Producer id", (it) => `${it.producer_id}`, "number"],
-  ["Partitions", (it) => count(it.partitions), "number"],
-  ["Open for", (it) => duration(it.age_ms), "number"],
-  ["Timeout", (it) => duration(it.timeout_ms), "number"],
+  ["Transactional id", (it) => nameLink("transactions", it.id), "", "id"],
+  ["State", state, "", "state"],
+  ["Producer id", (it) => `${it.producer_id}`, "number", "producer_id"],
+  ["Partitions", (it) => count(it.partitions), "number", "partitions"],
+  ["Open for", (it) => duration(it.age_ms), "number", "age_ms"],
+  ["Timeout", (it) => duration(it.timeout_ms), "number", "timeout_ms"],
   ["", (it) => bar([{ share: (it.age_ms ?? 0) / it.timeout_ms, color: "amber" }]), "gauge"],
 ];
 
 /** @param {Query} query */
 export async function transactionsPage(query) {
   const list = await get("cluster/transactions", query);
-  const note = `oldest first; ${asOf(list.snapshot)}`;
+  const note = `${query.sort ? "" : "oldest first; "}${asOf(list.snapshot)}`;
   const all = pagedTable(list, absence(list.snapshot, EMPTY), COLUMNS);
   const cards = [card("Open transactions", note, 12, all)];
   // The shards' own reports need no connection and no permission.
@@ -49,15 +60,15 @@ export async function transactionPage(id, query) {
   const { transaction, groups, snapshot } = found;
   const at = `at ${clock(snapshot.time_ms)}`;
   const partitions = pagedTable(found.partitions, "No partitions.", [
-    ["Topic", (it) => nameLink("topics", it.topic)],
-    ["Partition", (it) => `${it.partition}`],
-    ["First offset", (it) => count(it.first_offset), "number"],
-    ["Last stable offset", (it) => count(it.last_stable_offset), "number"],
-    ["End offset", (it) => count(it.high_watermark), "number"],
-    ["Records held back", (it) => count(it.held_records), "number"],
+    ["Topic", (it) => nameLink("topics", it.topic), "", "topic"],
+    ["Partition", (it) => `${it.partition}`, "", "partition"],
+    ["First offset", (it) => count(it.first_offset), "number", "first_offset"],
+    ["Last stable offset", (it) => count(it.last_stable_offset), "number", "last_stable_offset"],
+    ["End offset", (it) => count(it.high_watermark), "number", "high_watermark"],
+    ["Records held back", (it) => count(it.held_records), "number", "held_records"],
   ]);
   const none = absence(found.snapshot, "No group waits for this transaction");
-  const waiting = table(groups, none, groupColumns(groups));
+  const waiting = table(groups, none, groupColumns(groups), "sort-groups");
   return [
     heading("transactions", transaction.id, state(transaction)),
     ...warnings(snapshot),
@@ -66,7 +77,7 @@ export async function transactionPage(id, query) {
     tile("Affected groups", count(groups.total), at),
     tile("Partitions", count(transaction.partitions), at),
     tile("Producer id", `${transaction.producer_id}`, `epoch ${transaction.producer_epoch}`),
-    tile("Coordinator", `Node ${transaction.coordinator}`, at),
+    tile("Coordinator", brokerLink(transaction.coordinator, `Node ${transaction.coordinator}`), at),
     card("Affected groups", `lag in the blocked partitions, ${at}`, 12, waiting),
     card("Partitions", asOf(snapshot), 12, partitions),
     ...(transaction.state === "Ongoing" ? [abortCard(transaction)] : []),

@@ -1,8 +1,8 @@
 //! Counts what each client does (decision 0094). Brokers that have proved their identity are no
 //! clients.
 
-use base::{Instant, Token};
-use client_stats::{ClientInterval, ClientTable, Counter, Counts, ShardClients};
+use base::{Instant, Token, TopicId};
+use client_stats::{ClientInterval, ClientTable, Counter, Counts, ShardClients, TopicAccess};
 use io_api::{Part, Tunable};
 use protocol::{ApiKey, ErrorCode, RequestFrame};
 use quota::Standing;
@@ -113,6 +113,24 @@ impl<S: Default> Server<S> {
     pub fn client_counts(&mut self, request: Token) -> Option<&mut Counts> {
         let entry = self.requests.get(request)?;
         self.clients.counts(entry.context.received_at, self.connections.get_mut(entry.connection)?)
+    }
+
+    /// Counts the bytes that a request's client writes to or reads from a topic.
+    #[inline]
+    pub fn count_topic(&mut self, now: Instant, request: Token, used: (TopicId, TopicAccess, u64)) {
+        let entry = self.requests.get(request);
+        let connection = entry.and_then(|it| self.connections.get(it.connection));
+        if let Some((clients, connection)) = self.clients.0.as_mut().zip(connection) {
+            clients.count_topic(now, &connection.activity.handle, used);
+        }
+    }
+
+    /// Whether all topics of a consumer's fetch are to be counted, even those without records.
+    #[inline]
+    pub fn take_poll(&mut self, now: Instant, request: Token) -> bool {
+        let entry = self.requests.get(request);
+        let connection = entry.and_then(|it| self.connections.get_mut(it.connection));
+        connection.is_some_and(|it| it.activity.handle.take_poll(now))
     }
 
     /// Adds the bytes of a fetch's response to this counter too.

@@ -203,6 +203,7 @@ mod tests {
             key: PartitionKey { topic: Uuid::ZERO, partition: PartitionIndex(index) },
             directory: 0,
             size_bytes: 1,
+            last_write_ms: None,
             offset_lag: 0,
             is_future: false,
             is_damaged: false,

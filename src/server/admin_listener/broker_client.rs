@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{Map, NodeId};
 use client::{Client, ClientSettings, join_address};
-use client_stats::{Page, Window};
+use client_stats::{Page, TopicClients, TopicClientsRequest, Window};
 use cluster_query::{Endpoint, MIN_ISR, Searches, Target};
 use cluster_state::{PartitionId, RecordPage, TopicConfig};
 use config::BrokerConfig;
@@ -79,9 +79,24 @@ impl BrokerClient {
 
     /// The clients of each of these brokers, which it queries at the same time.
     pub(crate) fn clients(&self, ids: &[NodeId], window: Window) -> Vec<Result<Vec<Page>, String>> {
-        let read = &|id| -> Result<_, String> {
-            Ok(cluster_query::clients(&mut self.connect(id)?, window, REQUEST_TIMEOUT)?)
-        };
+        self.on_each(ids, &|it| cluster_query::clients(it, window, REQUEST_TIMEOUT))
+    }
+
+    /// The same for the clients of a topic, or the topics of a client.
+    pub(crate) fn topic_clients(
+        &self,
+        ids: &[NodeId],
+        request: &TopicClientsRequest,
+    ) -> Vec<Result<TopicClients, String>> {
+        self.on_each(ids, &|it| cluster_query::topic_clients(it, request.clone()))
+    }
+
+    fn on_each<T: Send>(
+        &self,
+        ids: &[NodeId],
+        query: &(dyn Fn(&mut Client) -> client::Result<T> + Sync),
+    ) -> Vec<Result<T, String>> {
+        let read = &|id| -> Result<_, String> { Ok(query(&mut self.connect(id)?)?) };
         std::thread::scope(|scope| {
             let spawn = |id| std::thread::Builder::new().spawn_scoped(scope, move || read(id));
             let threads = Vec::from_iter(ids.iter().copied().map(spawn));
@@ -125,6 +140,10 @@ impl BrokerClient {
 impl console::Brokers for BrokerClient {
     fn configs(&self, broker: NodeId, topic: &str) -> Result<Vec<TopicConfig>, String> {
         Ok(cluster_query::topic_configs(&mut self.connect(broker)?, topic)?)
+    }
+
+    fn broker_configs(&self, broker: NodeId) -> Result<Vec<TopicConfig>, String> {
+        Ok(cluster_query::broker_configs(&mut self.connect(broker)?, broker.0)?)
     }
 
     fn records(

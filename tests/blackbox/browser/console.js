@@ -116,7 +116,7 @@ try {
   assert.equal((await metadataFetch.allTextContents())[2] ?? "0", "0");
   await click("Clients");
   await click("Records per batch");
-  await page.locator("th [aria-current]", { hasText: "Records per batch" }).waitFor();
+  await page.locator("th[aria-sort=ascending]", { hasText: "Records per batch" }).waitFor();
   await showsHostileId("User:ANONYMOUS", "127.0.0.1", "Produce 100%");
   await click("Host");
   await page.getByText("User:ANONYMOUS").first().waitFor({ state: "detached" });

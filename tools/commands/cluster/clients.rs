@@ -13,9 +13,9 @@ use crate::session::Session;
 
 /// In the order of [`Dimension::NAMED`].
 const NAME_COLUMNS: [&str; 3] = ["principal", "client_id", "host"];
-const COLUMNS: &str = "requests_per_second top_apis in_bytes_per_second out_bytes_per_second \
-    records_per_batch new_connections new_producer_ids errors throttled_ms";
-const DETAILS: &str = "software | example_id requests in_bytes out_bytes records batches \
+const COLUMNS: &str = "requests_per_second top_apis? in_bytes_per_second out_bytes_per_second \
+    records_per_batch? new_connections? new_producer_ids? errors? throttled_ms?";
+const DETAILS: &str = "software? | example_id requests in_bytes out_bytes records batches \
     cross_rack_bytes unknown_rack_bytes apis error_codes brokers";
 
 type Cell<'a> = &'a dyn Fn(&ClientGroup) -> Value;
@@ -33,7 +33,7 @@ pub(crate) struct Clients {
     /// Cover between once and twice this time, or all since each broker started.
     #[arg(long, default_value = "1m", value_parser = one_of(&Window::NAMED))]
     window: Window,
-    /// Only clients with this text in their principal, client id, host or software.
+    /// Only clients with this text in their principal, client id, host or software, in upper or lower case.
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// Only the clients of this broker.
@@ -113,11 +113,11 @@ impl Clients {
                 self.sort == Order::Most(Counter::Records),
                 &rate(Counter::Records),
             ),
-            ("top_error", is_used(Counter::Errors), &|it| {
+            ("top_error?", is_used(Counter::Errors), &|it| {
                 it.errors().first().map(|it| it.0).into()
             }),
-            ("cross_rack_bytes_per_second", is_used(cross), &rate(cross)),
-            ("unknown_rack_bytes_per_second", is_used(unknown), &rate(unknown)),
+            ("cross_rack_bytes_per_second?", is_used(cross), &rate(cross)),
+            ("unknown_rack_bytes_per_second?", is_used(unknown), &rate(unknown)),
         ];
         for (column, _, cell) in optional.iter().filter(|it| it.1) {
             add(column, &|it| vec![cell(it)]);
@@ -125,6 +125,19 @@ impl Clients {
         add(DETAILS, &details);
         for (column, _, cell) in optional.iter().filter(|it| !it.1) {
             add(column, &|it| vec![cell(it)]);
+        }
+        table.require(match self.sort {
+            Order::SmallestBatches => "records_per_batch",
+            Order::Most(Counter::Connections) => "new_connections",
+            Order::Most(Counter::ProducerIds) => "new_producer_ids",
+            Order::Most(Counter::Errors) => "top_error",
+            Order::Most(Counter::ThrottledMicros) => "throttled_ms",
+            Order::Most(Counter::CrossRackBytes) => "cross_rack_bytes_per_second",
+            Order::Most(Counter::UnknownRackBytes) => "unknown_rack_bytes_per_second",
+            Order::Most(_) | Order::Name => "requests_per_second",
+        });
+        if is_used(Counter::Errors) {
+            table.require("errors");
         }
         table
     }

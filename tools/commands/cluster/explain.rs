@@ -26,7 +26,7 @@ pub(crate) struct Explain {
     /// The shortest delay that counts as a spike. One of a few milliseconds must also be twice as
     /// long as is usual on its node.
     #[arg(long, value_name = "MS", default_value_t = THRESHOLD_MS)]
-    #[arg(value_parser = clap::value_parser!(u32).range(i64::from(SHORT_MS_MIN)..))]
+    #[arg(value_parser = client::units::whole_millis(SHORT_MS_MIN..=u32::MAX))]
     threshold_ms: u32,
     /// Show only this many spikes, those with the longest delays.
     #[arg(long, value_name = "COUNT", default_value_t = 50)]

@@ -9,7 +9,7 @@ use protocol::replica_logs::{Integrity, OfflinePartition, PARTITIONS_MAX, Replic
 use crate::report::{Table, row};
 use crate::session::{Metadata, Partition, Session};
 
-const COLUMNS: &str = "topic partition broker log was_in_sync last_epoch start_offset end_offset \
+const COLUMNS: &str = "topic partition broker log was_in_sync last_epoch? start_offset? end_offset \
      would_lose may_lose_more best";
 
 /// The names of offline partitions by their ids.

@@ -14,7 +14,7 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     let state = &quorum.state;
     let end = quorum.replicas().map(|it| it.log_end_offset).max().unwrap_or(0);
     let columns =
-        "node role end_offset lag since_fetch_ms since_caught_up_ms endpoints | directory_id";
+        "node role end_offset lag since_fetch_ms since_caught_up_ms endpoints? | directory_id";
     let mut table = Table::new("replicas", columns);
     for (index, replica) in quorum.replicas().enumerate() {
         let role = match index < state.current_voters.len() {

@@ -21,7 +21,7 @@ use crate::moves::{
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, Table, counted, row};
 use crate::session::{ByPartition, Partition, Session, label};
-use crate::{log_dirs, parse, terminal};
+use crate::{log_dirs, terminal};
 
 type Warnings = SortedSet<String>;
 
@@ -68,7 +68,7 @@ pub(crate) struct Start {
     /// Move a few partitions at a time, at this many bytes per second and broker, such as 50MiB.
     /// Waits, and removes the throttle. Ctrl-C cancels the moves. Repeat a plan with this option
     /// to throttle its moves in progress.
-    #[arg(long, value_name = "RATE", value_parser = parse::bytes)]
+    #[arg(long, value_name = "RATE", value_parser = client::units::bytes)]
     throttle: Option<u64>,
     #[command(flatten)]
     pub(super) options: RunOptions,

@@ -58,9 +58,11 @@ pub(crate) struct SafeStop {
     pid: Option<u32>,
     /// How long to wait. With 0, take the turn only if the node may stop now.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    #[arg(value_parser = client::units::whole_seconds(0..=u32::MAX))]
     wait: u32,
     /// Rely only on nodes that have run for this long, so that DNS caches have their addresses.
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    #[arg(value_parser = client::units::whole_seconds(0..=u32::MAX))]
     settle: u32,
     /// Do not reserve the turn.
     #[arg(long)]

@@ -88,7 +88,7 @@ fn brokers(survey: &Survey) -> Table {
             *replicas += 1;
         }
     }
-    let columns = "broker state address rack leaders replicas size_bytes free_bytes";
+    let columns = "broker state address? rack? leaders replicas size_bytes free_bytes";
     let mut table = Table::new("brokers", columns);
     for (id, broker) in &survey.nodes.brokers {
         let (state, directories) = match broker {

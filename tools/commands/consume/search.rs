@@ -38,10 +38,10 @@ pub(super) struct Options {
     #[arg(short, long)]
     ignore_case: bool,
     /// Exit after reading this much, such as 500MB, whether it matches or not.
-    #[arg(long, value_name = "SIZE", value_parser = parse::bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = client::units::bytes)]
     max_bytes: Option<u64>,
     /// Exit after this time, such as 30s.
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = client::units::duration)]
     pub(super) max_time: Option<Duration>,
 }
 

@@ -59,7 +59,7 @@ pub(super) fn logs(
 }
 
 fn members(group: &Group) -> Table {
-    let mut table = Table::new("members", "member instance_id client_id host partition_count");
+    let mut table = Table::new("members", "member instance_id? client_id? host partition_count");
     for it in &group.members {
         let instance = it.instance_id.as_deref();
         table.push(row![&*it.id, instance, &*it.client_id, &*it.host, it.assignment.len()]);
@@ -68,7 +68,7 @@ fn members(group: &Group) -> Table {
 }
 
 fn partition_lags(lag: &GroupLag<'_>) -> Table {
-    let columns = "topic partition committed stable_offset end_offset lag cause members";
+    let columns = "topic partition committed? stable_offset? end_offset? lag cause members?";
     let mut table = Table::new("partitions", columns);
     for it in &lag.partitions {
         table.push(row![

@@ -36,7 +36,7 @@ impl List {
                 groups.insert(it.id.clone(), (broker, it));
             }
         }
-        let mut table = Table::new("groups", "group type state protocol coordinator");
+        let mut table = Table::new("groups", "group type? state protocol? coordinator?");
         for (broker, it) in groups.values() {
             table.push(row![&*it.id, it.kind.name(), &*it.state, &*it.protocol_type, *broker]);
         }

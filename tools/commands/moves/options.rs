@@ -8,14 +8,13 @@ use clap::{Args, value_parser};
 use client::Result;
 
 use crate::error::fatal;
-use crate::parse;
 use crate::session::Metadata;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Pace {
     /// Bytes per second that each broker may send and receive for moves, such as 200MB or 1GiB
     /// [default: 50MiB].
-    #[arg(long, value_name = "RATE", value_parser = parse::bytes)]
+    #[arg(long, value_name = "RATE", value_parser = client::units::bytes)]
     pub(crate) throttle: Option<u64>,
     /// Fill no disk beyond this.
     #[arg(long, value_name = "PERCENT", default_value_t = 85)]
@@ -32,7 +31,7 @@ pub(crate) struct RunOptions {
     #[arg(value_parser = value_parser!(u16).range(1..=1_000))]
     max_moves: u16,
     /// Fail if every move has been stalled or held up for this long. Running moves stay.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = client::units::duration_or_zero)]
     #[arg(default_value = "10m")]
     pub(crate) stall_timeout: Duration,
     /// Plan as if no broker had a rack. A partition may end in fewer racks.

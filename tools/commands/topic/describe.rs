@@ -45,7 +45,7 @@ impl List {
             || cluster_query::ongoing(&mut session.fork_with_timeout(REASSIGNMENTS_TIMEOUT));
         let moving = is_any_behind.then(ongoing).and_then(Result::ok).unwrap_or_default();
         let nodes = Nodes::of_unfenced(session.broker_ids());
-        let columns = "topic partitions replication_factor under_replicated offline | id internal";
+        let columns = "topic partitions replication_factor? under_replicated offline | id internal";
         let mut table = Table::new("topics", columns);
         for (name, topic) in &session.metadata.topics {
             if topic.is_internal && !self.internal {
@@ -78,7 +78,7 @@ impl Describe {
         let sizes = log_dirs::replica_sizes(session, &partitions);
         let mut table = Table::new(
             "partitions",
-            "partition leader epoch replicas isr start_offset stable_offset end_offset size_bytes \
+            "partition leader epoch? replicas isr start_offset stable_offset? end_offset size_bytes \
              | offline_replicas",
         );
         let (mut report, mut total_bytes) = (Report::default(), Some(0));
@@ -124,7 +124,7 @@ fn tiers(session: &mut Session, partitions: &[Partition]) -> Table {
     });
     let mut table = Table::new(
         "tiers",
-        "partition local_start_offset remote_end_offset remote_segments remote_size_bytes \
+        "partition local_start_offset? remote_end_offset remote_segments? remote_size_bytes \
          copy_lag_bytes cause | copy_lag_segments error",
     );
     let mut explained = SortedSet::new();

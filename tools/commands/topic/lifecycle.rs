@@ -31,7 +31,7 @@ pub(crate) struct Create {
     #[arg(short, long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Set a topic config (repeatable).
-    #[arg(short, long, alias = "set", value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(short, long, alias = "set", value_name = "KEY=VALUE", value_parser = parse::config)]
     config: Vec<Pair>,
     /// Succeed if a topic exists, and leave it unchanged.
     #[arg(long)]

@@ -59,7 +59,7 @@ pub(crate) struct Restore {
     #[arg(short, long, value_name = "COUNT", value_parser = value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Set a topic config (repeatable). Retention is unlimited unless it is set here.
-    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::pair)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = parse::config)]
     config: Vec<Pair>,
     /// Where a partition has several histories, restore the latest, the oldest, or the one with
     /// this id (repeatable).

@@ -10,7 +10,7 @@ use broker_codecs::{Produce, TOPIC_ID_FIRST_VERSION};
 use broker_replicas::rejections::BatchSequence;
 use broker_replicas::topics::is_internal;
 use bytes::Bytes;
-use network::{Counter, RequestError, Sender, descriptor};
+use network::{Counter, RequestError, Sender, TopicAccess, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
 use shard_messages::{AppendPartition, AppendRequest, Appended, ProducerOrigin, Transaction};
@@ -104,8 +104,10 @@ impl PendingProduce {
             };
             let is_reserved = found
                 .is_ok_and(|it| it.is_system && !admit_to_system_topic(exchange, frame, it.id));
+            let mut bytes = 0;
             for (index, records) in partitions.by_ref().take(topic.partition_count) {
                 let (index, records) = (PartitionIndex(*index), records.take());
+                bytes += records.as_ref().map_or(0, |it| it.len() as u64);
                 let place = found.and_then(|it| {
                     exchange.caches.routes.get_mut().locate(&exchange.cx, it, index)
                 });
@@ -123,6 +125,11 @@ impl PendingProduce {
                     Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take_for(share));
+            }
+            if let Ok(topic) = found
+                && !is_reserved
+            {
+                exchange.count_topic(topic.id, TopicAccess::Write, bytes);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use acl::Caller;
 use base::{
     Bookmark, Duration, Hints, Instant, Map, Offset, RecentMap, ShardId, SortedMap, Spares, Token,
-    Uuid,
+    TopicId, Uuid,
 };
 use broker_codecs::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
 use protocol::ErrorCode;
@@ -445,6 +445,11 @@ impl Session {
         self.changed.clear();
         self.changed.extend(rejected.iter().map(|(slot, _)| slot.on_home()));
         rejected
+    }
+
+    /// The topic of each partition that exists and may be read.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.entries.values().filter_map(|it| Some(it.route?.0.topic))
     }
 
     pub(crate) fn owners(&self) -> impl ExactSizeIterator<Item = ShardId> {

@@ -19,6 +19,7 @@ pub(super) fn list(context: &Context<'_>) -> Value {
         let span = snapshot.traffic.get(&broker.id).and_then(Traffic::span);
         json!({
             "id": broker.id,
+            "release": broker.release,
             "directories": Value::from_iter(broker.directories.iter().map(directory)),
             "counts_traffic": snapshot.traffic.contains_key(&broker.id),
             "traffic_from_ms": span.map(|it| it.0),

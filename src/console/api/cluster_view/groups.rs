@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 
 use base::CompactSort;
+use client_stats::pattern;
 use cluster_state::{
     Cause, Coordinated, Finding, Group, GroupLag, Member, PartitionId, PartitionLag,
 };
 use serde_json::{Value, json};
 
-use super::{Context, page_at};
+use super::Context;
 use crate::sample::shown;
 
 /// The most topics that a group or a member lists.
@@ -21,11 +22,15 @@ const MESSAGE_BYTES_MAX: usize = 1_000;
 
 pub(super) fn list(context: &Context<'_>) -> Value {
     let snapshot = context.snapshot;
-    let ids = Vec::from_iter(snapshot.ranked_groups.iter().filter(|id| context.matches(id)));
-    context.page(ids, |id| {
-        let group = &snapshot.groups[id];
-        summary(context, group, &snapshot.lag(&group.state))
-    })
+    let client = Some(pattern(context.params.text("client"))).filter(|it| !it.is_empty());
+    let ids = snapshot.ranked_groups.iter().filter(|id| context.matches(id));
+    let mut groups = Vec::from_iter(ids.map(|id| &snapshot.groups[id]));
+    groups.retain(|it| {
+        let has =
+            |client: &String| it.state.members.iter().any(|it| pattern(&it.client_id) == *client);
+        context.broker.is_none_or(|id| id == it.coordinator) && client.iter().all(has)
+    });
+    context.page(groups, |it| summary(context, it, &snapshot.lag(&it.state)))
 }
 
 pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
@@ -43,7 +48,7 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     members.compact_sort_by_key(|it| (&it.client_id, &it.id));
     Some(json!({
         "group": summary(context, group, &lag),
-        "members": page_at(0, members, |it| member(it, &lag)),
+        "members": context.first_page("sort-members", members, |it| member(it, &lag)),
         "partitions": context.page(partitions, |it| partition(context, it)),
     }))
 }
@@ -67,7 +72,7 @@ pub(super) fn restricted(
     });
     let mut groups = Vec::from_iter(groups);
     groups.compact_sort_by_key(|(known, _)| Reverse(*known));
-    page_at(0, groups, |(_, it)| summary(context, it, &lag(&it.state)))
+    context.first_page("sort-groups", groups, |(_, it)| summary(context, it, &lag(&it.state)))
 }
 
 fn summary(context: &Context<'_>, group: &Coordinated<Group>, lag: &GroupLag<'_>) -> Value {

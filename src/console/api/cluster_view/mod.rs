@@ -3,10 +3,11 @@
 mod brokers;
 mod groups;
 mod moves;
+mod rules;
 mod topics;
 mod transactions;
 
-use base::{NodeId, PartitionIndex};
+use base::{Duration, NodeId, PartitionIndex, contains_in_any_case};
 use bytes::Bytes;
 use cluster_state::Snapshot;
 use http::{Response, StatusCode};
@@ -17,6 +18,7 @@ use telemetry::BalancerReport;
 use super::health::Judge;
 use super::millis;
 use super::params::Params;
+use super::sorting::sorted;
 use crate::{Sample, TopicRates, response};
 
 /// The most items of a list in one response.
@@ -25,12 +27,14 @@ const PAGE_ITEMS: usize = 100;
 /// An error is the body of a 404.
 type Render = fn(&Context<'_>) -> Result<Value, Value>;
 
-/// A request for the topics, moves, groups or transactions of the whole cluster.
+/// A request for the topics, moves, groups, transactions or rules of the whole cluster.
 #[derive(Debug)]
 pub struct ClusterView {
     render: Render,
     params: Params,
     skip: usize,
+    broker: Option<i32>,
+    unused: Option<Duration>,
 }
 
 struct Context<'a> {
@@ -42,6 +46,10 @@ struct Context<'a> {
     balancer: Option<&'a BalancerReport>,
     params: &'a Params,
     skip: usize,
+    /// Selects the topics that it stores, or the groups that it coordinates.
+    broker: Option<i32>,
+    /// Selects the topics that are unused for so long.
+    unused: Option<Duration>,
 }
 
 impl ClusterView {
@@ -58,9 +66,15 @@ impl ClusterView {
             "transaction" => {
                 |it| transactions::detail(it).ok_or_else(|| it.missing("__transaction_state"))
             }
+            "acls" => |context| Ok(rules::acls(context)),
+            "users" => |context| Ok(rules::users(context)),
+            "quotas" => |context| Ok(rules::quotas(context)),
+            "policies" => |context| Ok(rules::policies(context)),
             _ => return Ok(None),
         };
-        Ok(Some(Self { render, skip: params.number("skip")?.unwrap_or(0), params }))
+        let (skip, broker) = (params.number("skip")?.unwrap_or(0), params.number("broker")?);
+        let unused = params.number("unused_ms")?.map(Duration::from_millis);
+        Ok(Some(Self { render, params, skip, broker, unused }))
     }
 
     /// The response while there is no snapshot.
@@ -87,6 +101,8 @@ impl ClusterView {
             balancer,
             params: &self.params,
             skip: self.skip,
+            broker: self.broker,
+            unused: self.unused,
         };
         let (status, mut value) = match (self.render)(&context) {
             Ok(value) => (StatusCode::OK, value),
@@ -99,11 +115,20 @@ impl ClusterView {
 
 impl Context<'_> {
     fn matches(&self, name: &str) -> bool {
-        name.contains(self.params.text("filter"))
+        contains_in_any_case(name, self.params.text("filter"))
     }
 
     /// The requested page of a list, or its last page if the list has become shorter.
-    fn page<T>(&self, items: Vec<T>, render: impl Fn(T) -> Value) -> Value {
+    fn page<T>(&self, items: Vec<T>, render: impl Fn(&T) -> Value) -> Value {
+        self.page_in_order(sorted(items, self.params.text("sort"), &render), render)
+    }
+
+    /// The first page of a resource's further list, whose order is in this parameter.
+    fn first_page<T>(&self, order: &str, items: Vec<T>, render: impl Fn(&T) -> Value) -> Value {
+        page_at(0, sorted(items, self.params.text(order), &render), render)
+    }
+
+    fn page_in_order<T>(&self, items: Vec<T>, render: impl Fn(&T) -> Value) -> Value {
         let last = items.len().saturating_sub(1) / PAGE_ITEMS * PAGE_ITEMS;
         page_at(if self.skip < items.len() { self.skip } else { last }, items, render)
     }
@@ -138,8 +163,8 @@ impl Context<'_> {
     }
 }
 
-fn page_at<T>(skip: usize, items: Vec<T>, render: impl Fn(T) -> Value) -> Value {
+fn page_at<T>(skip: usize, items: Vec<T>, render: impl Fn(&T) -> Value) -> Value {
     let total = items.len();
-    let items = items.into_iter().skip(skip).take(PAGE_ITEMS).map(render);
+    let items = items.iter().skip(skip).take(PAGE_ITEMS).map(render);
     json!({ "total": total, "skip": skip, "items": Value::from_iter(items) })
 }

@@ -17,18 +17,18 @@ pub(super) fn list(context: &Context<'_>) -> Value {
     let mut moves = Vec::from_iter(moves.map(|it| (stall(context, &it), it)));
     moves.compact_sort_by_key(|(stall, it)| (stall.is_none(), id(it)));
     context.page(moves, |(stall, it)| {
-        let backlogs =
-            it.awaited.iter().map(|broker| replica(context, &it, *broker)?.backlog_bytes);
+        let backlogs = it.awaited.iter().map(|broker| replica(context, it, *broker)?.backlog_bytes);
         let backlogs = backlogs.collect::<Option<Vec<u64>>>();
-        let leader = context.snapshot.partitions.get(&id(&it));
+        let leader = context.snapshot.partitions.get(&id(it));
         let mut value = assignment(it.index, it.partition);
         value["topic"] = json!(&*it.topic.name);
         value["adding"] = json!(ids_of(&it.partition.adding_replicas));
         value["removing"] = json!(ids_of(&it.partition.removing_replicas));
         value["size_bytes"] = json!(leader.and_then(|it| it.size_bytes));
         value["remaining_bytes"] = json!(backlogs.map(|it| it.into_iter().max().unwrap_or(0)));
-        value["stall"] =
-            json!(stall.map(|it| json!({ "reason": it.name(), "message": it.to_string() })));
+        value["stall"] = json!(
+            stall.as_ref().map(|it| json!({ "reason": it.name(), "message": it.to_string() }))
+        );
         value
     })
 }

@@ -4,26 +4,32 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use base::{CompactSort, PartitionIndex, SortedMap};
-use cluster_state::{Condition, PartitionState, Tiers};
+use cluster_state::{Condition, PartitionState, Tiers, TopicUsage};
 use metadata::{Partition, Topic};
 use serde_json::{Value, json};
 
-use super::{Context, groups};
+use super::{Context, groups, rules};
 use crate::api::topics::{TopicHealth, assignment};
 use crate::history::Rates;
 use crate::sample::shown;
 
 pub(super) fn list(context: &Context<'_>) -> Value {
-    let topics = TopicHealth::sorted(Some(context.judge), context.params.text("filter"));
-    let mut topics = Vec::from_iter(topics.into_iter().map(|it| (0, it)));
-    if context.params.text("sort") == "size" {
-        for (size, health) in &mut topics {
-            *size = states(context, health.topic).filter_map(|it| it.size_bytes).sum::<u64>();
-        }
-        topics.compact_sort_by_key(|(size, it)| (it.rank(), Reverse(*size)));
+    let mut topics = TopicHealth::sorted(Some(context.judge), context.params.text("filter"));
+    let policy = Some(context.params.text("policy")).filter(|it| !it.is_empty());
+    let policy = policy.map(|name| rules::policy(context.image, name));
+    topics.retain(|TopicHealth { topic, .. }| {
+        context.broker.is_none_or(|_| usage(context, topic).disk_bytes.is_some())
+            && context.unused.is_none_or(|period| usage(context, topic).is_unused_for(period))
+            && policy.iter().all(|it| !it.names_for(&topic.name).is_empty())
+    });
+    let summary = |it: &TopicHealth<'_>| summary(context, it, context.rates.0.as_ref());
+    if context.params.text("sort") != "size" {
+        return context.page(topics, summary);
     }
-    let local = &context.rates.0;
-    context.page(topics, |(_, health)| summary(context, &health, local.as_ref()))
+    let size = |it: &Topic| states(context, it).filter_map(|it| it.size_bytes).sum::<u64>();
+    let mut topics = Vec::from_iter(topics.into_iter().map(|it| (size(it.topic), it)));
+    topics.compact_sort_by_key(|(size, it)| (it.rank(), Reverse(*size)));
+    context.page_in_order(topics, |(_, it)| summary(it))
 }
 
 pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
@@ -34,7 +40,7 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
     let mut partitions = Vec::from_iter(partitions.map(|it| (replication(it.1).condition(), it)));
     partitions
         .compact_sort_by_key(|(condition, (index, _))| (condition.is_none(), *condition, *index));
-    let partitions = context.page(partitions, |(condition, (index, it))| {
+    let partitions = context.page(partitions, |&(condition, (index, it))| {
         let mut value = partition(context, topic, index, it);
         value["condition"] = json!(condition.map(|it| match it {
             Condition::Offline => "offline",
@@ -48,6 +54,11 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
         "partitions": partitions,
         "groups": groups::restricted(context, &|id| id.0 == topic.name, false),
     }))
+}
+
+fn usage(context: &Context<'_>, topic: &Topic) -> TopicUsage {
+    let leaders = topic.partitions.values().map(|it| it.leader.0);
+    context.snapshot.usage(&topic.name, leaders, context.broker)
 }
 
 fn states<'a>(
@@ -79,6 +90,13 @@ fn summary(
     value["messages_in_per_second"] = json!(sum(|it| Some(it.rate?.records)));
     value["bytes_in_per_second"] = json!(sum(|it| it.rate?.bytes));
     value["node_bytes_out_per_second"] = json!(local.map(|it| it.bytes_out));
+    let usage = usage(context, topic);
+    value["disk_bytes"] = json!(usage.disk_bytes);
+    value["groups"] = json!(usage.groups);
+    value["idle_ms"] = json!(usage.idle_ms());
+    value["since_write_ms"] = json!(usage.last_use.and_then(|it| it.since_write_ms));
+    value["since_read_ms"] = json!(usage.last_use.and_then(|it| it.since_read_ms));
+    value["watched_ms"] = json!(usage.last_use.map(|it| it.watched_ms));
     if states(context, topic).any(|it| it.tiers.is_some()) {
         value["tiers"] = json!({
             "remote_bytes": whole(sum(|it| Some(it.copy_status()?.remote_bytes as f64))),

@@ -17,6 +17,7 @@ mod scaling_campaign;
 mod security;
 mod topics;
 mod transactions;
+mod usage;
 
 use blackbox::{Target, target};
 
@@ -86,6 +87,9 @@ fn run_scenarios(fixture: &Fixture) {
     transactions::hanging(fixture);
     cluster::status_and_configs(fixture);
     cluster::clients(fixture);
+    usage::sizes_and_clients(fixture);
+    usage::units(fixture);
+    usage::terminal_width(fixture);
     cluster::reassign_and_elect(fixture);
     moves::a_plan_is_validated_as_a_whole(fixture);
     moves::a_plan_outlives_its_terminal_and_keeps_its_throttle(fixture);

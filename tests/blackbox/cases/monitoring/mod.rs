@@ -9,6 +9,7 @@ mod listener;
 mod outlook;
 mod producer_ids;
 mod prometheus;
+mod questions;
 mod recorder;
 mod stages;
 

@@ -73,6 +73,10 @@ pub(super) fn start(
             entries.push(Entry { key, position, route, fetched });
         }
     }
+    if mode.is_consumer() {
+        exchange
+            .count_poll(|_| entries.iter().filter_map(|it| Some(it.route.ok()?.0.topic)).collect());
+    }
     let (awaited, updated) = (Vec::new(), Vec::new());
     let fetch = FullFetch {
         context,

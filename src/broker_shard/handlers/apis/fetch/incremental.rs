@@ -48,6 +48,9 @@ pub(super) fn start(
         session.expire_routes();
     }
     fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
+    if mode.is_consumer() {
+        exchange.count_poll(|it| current(it, id).topics().collect());
+    }
     (fetch.session, fetch.delivery, fetch.mode, fetch.wait) = (id, delivery, mode, wait);
     fetch.cause = cause;
     if received.is_some() {

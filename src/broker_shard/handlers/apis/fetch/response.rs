@@ -2,7 +2,8 @@
 
 use std::borrow::Borrow;
 
-use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState};
+use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
+use network::TopicAccess;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::Fetched;
 use telemetry::TopicCounters;
@@ -50,10 +51,9 @@ pub(super) fn send<T: Borrow<Fetched>>(
         let response = FetchResponse { session_id, error_code, ..Default::default() };
         return exchange.respond::<FetchRequest>(&response);
     }
-    if exchange.cx.setup.report_interval.is_some() {
+    if !is_replica || exchange.cx.setup.report_interval.is_some() {
         for (topic, partitions) in results.topics() {
-            let (name, id) = topic.name_and_id();
-            exchange.count_traffic(name, id, traffic_of(partitions, is_replica));
+            count(exchange, topic, traffic_of(partitions, is_replica));
         }
     }
     let error_codes = 1 + results.partitions.len();
@@ -71,21 +71,31 @@ pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
     if !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
         return send(exchange, &FetchResults::from(results), false);
     }
-    if exchange.cx.setup.report_interval.is_some() {
-        let mut states = results.states.iter();
-        for run in results.listed.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
-            let bytes = states.by_ref().take(run.len()).map(|state| match state {
-                ListedState::Idle(_) => 0,
-                ListedState::Changed(index) => u64::from(results.changed[*index].bytes),
-            });
-            let (fetch_requests, bytes_out) = (run.len() as u64, bytes.sum());
-            let (name, id) = run[0].0.topic.name_and_id();
-            exchange.count_traffic(
-                name,
-                id,
-                TopicCounters { fetch_requests, bytes_out, ..Default::default() },
-            );
-        }
+    if exchange.cx.setup.report_interval.is_none() && results.changed.is_empty() {
+        return;
+    }
+    let mut states = results.states.iter();
+    for run in results.listed.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
+        let bytes = states.by_ref().take(run.len()).map(|state| match state {
+            ListedState::Idle(_) => 0,
+            ListedState::Changed(index) => u64::from(results.changed[*index].bytes),
+        });
+        let (fetch_requests, bytes_out) = (run.len() as u64, bytes.sum());
+        let counters = TopicCounters { fetch_requests, bytes_out, ..Default::default() };
+        count(exchange, &run[0].0.topic, counters);
+    }
+}
+
+/// Counts one topic of a response for the metrics, and for its consumer.
+#[inline]
+fn count(exchange: &mut Exchange<'_>, topic: &TopicKey, counters: TopicCounters) {
+    let (name, id) = topic.name_and_id();
+    exchange.count_traffic(name, id, counters);
+    if counters.bytes_out > 0
+        && let Some(id) =
+            if id.is_zero() { exchange.cx.image.and_then(|it| it.topic_id(name)) } else { Some(id) }
+    {
+        exchange.count_topic(id, TopicAccess::Read, counters.bytes_out);
     }
 }
 
