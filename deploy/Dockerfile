@@ -31,10 +31,28 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
     && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data
+# The scripts of deploy/container, which the context of an existing binary lacks.
+RUN printf '%s\n' \
+    '#!/usr/bin/env -S -u LC_ALL /bin/bash -p' \
+    'if [[ ${1-} == sh ]]; then exec "$@"; fi' \
+    'exec corelane "$@"' \
+    | install -D /dev/stdin /usr/local/bin/entrypoint
+RUN printf '%s\n' \
+    '#!/bin/bash' \
+    'levels=${CORELANE_LOG:-${KAFKA_LOG4J_ROOT_LOGLEVEL:-info}},broker::cluster::lifecycle=info' \
+    'exec 3< <(CORELANE_LOG=$levels exec corelane container "$@" 2>&1)' \
+    'node=$!' \
+    'trap "kill \$node" INT TERM' \
+    'while IFS= read -r line <&3; do' \
+    '    printf "%s\n" "$line"' \
+    '    [[ $line != *"the broker is running"* ]] || echo "Transitioning from RECOVERY to RUNNING"' \
+    'done >&2' \
+    'wait "$node"' \
+    | install -D /dev/stdin /etc/kafka/docker/run
 COPY --from=binary /corelane /usr/local/bin/corelane
 # The user id of Kafka's image, so that its volumes need no change of owner.
 USER 1000:1000
 VOLUME /var/lib/kafka/data
 EXPOSE 9092 9093 9404
-ENTRYPOINT ["corelane"]
+ENTRYPOINT ["/usr/local/bin/entrypoint"]
 CMD ["container"]

@@ -12,7 +12,7 @@ use std::process::Command;
 
 pub use self::jars::{
     OLD_CLIENT_VERSION, VERSION, artifact, cache_dir, is_fetched, jar_dir, streams_jar,
-    strimzi_oauth_client,
+    strimzi_oauth_client, testcontainers,
 };
 pub use self::javac::{compile, compile_java};
 use crate::properties::Properties;

@@ -15,6 +15,11 @@ const BASE_PACKAGES: &str =
     "base-files bash coreutils dash findutils grep hostname libc-bin sed tar";
 const PACKAGES: &str = "ca-certificates curl libssl3 libzstd1";
 const VOLUME: &str = "var/lib/kafka/data";
+/// The sources of the scripts, and their paths in the image.
+const SCRIPTS: [(&str, &str); 2] = [
+    ("deploy/container/entrypoint.sh", "usr/local/bin/entrypoint"),
+    ("deploy/container/run.sh", "etc/kafka/docker/run"),
+];
 /// What the packages' scripts and `useradd` would write.
 const SYSTEM_FILES: [(&str, &str); 3] = [
     ("etc/group", "root:x:0:\ncorelane:x:1000:\n"),
@@ -85,7 +90,7 @@ fn container_config(version: &str) -> Value {
         "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
         "Volumes": {format!("/{VOLUME}"): {}},
         "ExposedPorts": {"9092/tcp": {}, "9093/tcp": {}, "9404/tcp": {}},
-        "Entrypoint": ["corelane"],
+        "Entrypoint": ["/usr/local/bin/entrypoint"],
         "Cmd": ["container"],
         "Labels": {"org.opencontainers.image.version": version},
     })
@@ -94,6 +99,10 @@ fn container_config(version: &str) -> Value {
 fn lay_out_own_files(staged: &Staged, base: &Path, own: &Path) -> Result<(), String> {
     copy(&staged.tree.join(PROGRAM), &own.join("usr/local/bin/corelane"))?;
     copy(&workspace_root().join("LICENSE"), &own.join("usr/share/doc/corelane/copyright"))?;
+    for (source, target) in SCRIPTS {
+        copy(&workspace_root().join(source), &own.join(target))?;
+        output(Command::new("chmod").arg("u+x").arg(own.join(target)))?;
+    }
     SYSTEM_FILES.iter().try_for_each(|(path, text)| write(&own.join(path), text))?;
     let (directory, mut certificates) = (base.join("usr/share/ca-certificates/mozilla"), vec![]);
     for entry in fs::read_dir(&directory).map_err(path_error(&directory))? {
@@ -153,5 +162,19 @@ mod tests {
         assert!(dockerfile.ends_with(&end), "{end}");
         assert!(dockerfile.contains(&format!("--no-install-recommends {PACKAGES} \\\n")));
         assert!(dockerfile.contains(&format!("BASE_IMAGE=debian:{}-", debian::RELEASE)));
+    }
+
+    #[test]
+    fn the_dockerfile_writes_the_same_scripts() {
+        let dockerfile = read(&workspace_root().join("deploy/Dockerfile")).unwrap();
+        for (source, target) in SCRIPTS {
+            let script = read(&workspace_root().join(source)).unwrap();
+            let code = script.lines().filter(|it| !["", "#"].contains(it) && !it.starts_with("# "));
+            let lines: String = code.map(|line| format!("    '{line}' \\\n")).collect();
+            assert_eq!(lines.matches('\'').count(), 2 * lines.lines().count(), "{source} has a '");
+            let step =
+                format!("RUN printf '%s\\n' \\\n{lines}    | install -D /dev/stdin /{target}\n");
+            assert!(dockerfile.contains(&step), "the Dockerfile needs this step:\n{step}");
+        }
     }
 }

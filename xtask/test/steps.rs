@@ -166,6 +166,7 @@ fn shellcheck(root: &Path) -> Result<(), String> {
     command.args(["postinst", "postrm", "prerm"]).current_dir(root.join("deploy/debian"));
     let scripts = ["check-removal", "rack", "safe-stop"];
     command.args(scripts.map(|name| format!("../helm/corelane/scripts/{name}.sh")));
+    command.args(["../container/entrypoint.sh", "../container/run.sh"]);
     let guests = root.join("tests/blackbox/python/platform_campaign");
     command.args(["cluster.sh", "init.sh", "install.sh"].map(|name| guests.join(name)));
     succeed(&mut command, "shellcheck")

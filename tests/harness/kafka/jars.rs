@@ -101,6 +101,22 @@ pub fn strimzi_oauth_client() -> Result<PathBuf, String> {
     Ok(libraries.join("*"))
 }
 
+/// The class path entry for a module of Testcontainers, Kafka's clients and a logger.
+///
+/// # Errors
+/// Maven is missing or fails.
+pub fn testcontainers(module: &str, version: &str) -> Result<PathBuf, String> {
+    let directory = release_directory(&format!("testcontainers-{version}"));
+    let libraries = directory.join("libs");
+    let artifacts = [
+        ("org.testcontainers", module, version),
+        ("org.apache.kafka", "kafka-clients", VERSION),
+        ("org.slf4j", "slf4j-simple", "1.7.36"),
+    ];
+    cache::build_once(&libraries, VERSION, |partial| resolve(&directory, &artifacts, partial))?;
+    Ok(libraries.join("*"))
+}
+
 /// The directory with the jars of Aiven's plugin and its backend for a directory.
 pub(super) fn plugin_libraries() -> Result<PathBuf, String> {
     let directory = release_directory(&format!("tiering-plugin-{PLUGIN_VERSION}"));

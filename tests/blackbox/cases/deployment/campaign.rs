@@ -2,6 +2,7 @@
 //! files of a release in emulated machines. See `docs/contributing/campaigns.md`.
 
 mod restarts;
+mod testcontainers;
 
 use blackbox::{Program, TestClient, await_that, corelane, python};
 use serde_json::{Value, json};

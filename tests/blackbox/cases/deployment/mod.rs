@@ -9,6 +9,7 @@ mod chart;
 mod check;
 mod cluster_check;
 mod container;
+mod entry_point;
 mod kubernetes;
 mod loopback;
 mod package;

@@ -10,6 +10,7 @@ use std::{env, thread};
 use blackbox::{Finished, Running, corelane};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
+use xtask::dist;
 
 use super::deploy;
 use crate::campaign::log_progress;
@@ -57,6 +58,17 @@ impl Podman {
         podman
     }
 
+    /// Loads the image that `cargo xtask dist` makes of the binary under test, as [`IMAGE`].
+    pub(super) fn with_assembled_image() -> Self {
+        let (podman, directory) = (Self::without_images(), TempDir::new().unwrap());
+        let (format, out) = (vec![dist::Format::Image], Some(directory.path().to_owned()));
+        let options = dist::Options { format, binary: vec![corelane()], out, ..Default::default() };
+        let files = dist::build(&options).unwrap();
+        podman.run(&["load", "--input", files[0].to_str().unwrap()]).ok();
+        podman.run(&["tag", concat!("corelane:", env!("CARGO_PKG_VERSION")), IMAGE]).ok();
+        podman
+    }
+
     fn assert_image_version(&self) {
         let line = ["run", "--rm", "--pull=never", "--network=none", IMAGE, "--version"];
         self.run(&line).ok().says(&format!("corelane {} (", env!("CARGO_PKG_VERSION")));
@@ -98,6 +110,12 @@ impl Podman {
     }
 
     fn with_base_image() -> Self {
+        let podman = Self::without_images();
+        podman.run(&["import", base_archive().to_str().unwrap(), "localhost/base"]).ok();
+        podman
+    }
+
+    fn without_images() -> Self {
         assert!(rustix::process::geteuid().is_root(), "the container campaigns need root");
         let podman = Self(TempDir::with_prefix("podman-").unwrap());
         let root = podman.0.path().display();
@@ -109,7 +127,6 @@ impl Podman {
              [network]\nnetwork_backend='netavark'\nnetwork_config_dir='{root}/networks'\n"
         );
         podman.write("containers.conf", &settings);
-        podman.run(&["import", base_archive().to_str().unwrap(), "localhost/base"]).ok();
         podman
     }
 
@@ -129,7 +146,7 @@ impl Podman {
         run(command.args(options).arg(context));
     }
 
-    fn command(&self) -> Command {
+    pub(super) fn command(&self) -> Command {
         let (mut command, root) = (Command::new("podman"), self.0.path());
         command.env("CONTAINERS_CONF", root.join("containers.conf"));
         command.arg("--root").arg(root.join("store")).arg("--runroot").arg(root.join("run"));
