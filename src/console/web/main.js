@@ -57,7 +57,9 @@ addEventListener("hashchange", (event) => {
   // Another order leaves the table where it is.
   const place = (/** @type {string} */ url) => url.replace(/[?&]sort[^&]*/g, "").replace("?", "&");
   if (!event.oldURL || place(event.oldURL) !== place(event.newURL)) {
-    scrollTo(0, 0);
+    for (const area of [window, ...scrollable()]) {
+      area.scrollTo(0, 0);
+    }
   }
   open();
 });
@@ -193,7 +195,6 @@ function showHeader(node, cluster, health, page) {
  */
 function showCards(cards) {
   const focused = view.querySelector("a:focus")?.getAttribute("href");
-  const scrollable = () => [...view.querySelectorAll(".scroll, .meters")];
   const offsets = scrollable().map((it) => ({ left: it.scrollLeft, top: it.scrollTop }));
   view.replaceChildren(...cards);
   for (const [index, area] of scrollable().entries()) {
@@ -201,6 +202,10 @@ function showCards(cards) {
   }
   const same = [...view.querySelectorAll("a")].find((it) => it.getAttribute("href") === focused);
   same?.focus({ preventScroll: true });
+}
+
+function scrollable() {
+  return [...view.querySelectorAll(".scroll, .meters")];
 }
 
 /** @param {string} id */
