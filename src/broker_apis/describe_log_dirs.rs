@@ -137,7 +137,16 @@ impl DescribeLogDirs {
     ) {
         next_stage(exchange, self.sizes.len(), move |exchange| {
             if results.len() < exchange.cx.setup.log_directories.len() {
-                results.push(result(exchange, &self, results.len()));
+                let mut result = result(exchange, &self, results.len());
+                if self.wants_last_use && !result.error_code.is_error() {
+                    topic_use::add_last_use(
+                        exchange,
+                        &self.sizes,
+                        results.len(),
+                        &mut result.topics,
+                    );
+                }
+                results.push(result);
                 return self.describe_next(exchange, results);
             }
             let response = DescribeLogDirsResponse { results, ..Default::default() };
@@ -153,7 +162,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
     }
     let here = state.sizes.iter().filter(|size| usize::from(size.directory) == index);
-    let mut topics: SortedMap<Str, (&LogSize, Vec<DescribeLogDirsPartition>)> = SortedMap::new();
+    let mut topics: SortedMap<Str, Vec<DescribeLogDirsPartition>> = SortedMap::new();
     for size in here {
         let Some(name) = exchange.cx.topic_name(size.key.topic).map(Str::from) else { continue };
         let PartitionIndex(partition_index) = size.key.partition;
@@ -168,9 +177,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
             } else if state.has_tags && size.is_checking {
                 LogCondition::Checking.write(&mut unknown_tags);
             }
-            let (newest, partitions) = topics.entry(name).or_insert((size, Vec::new()));
-            *newest = std::cmp::max_by_key(*newest, size, |it| it.last_write_ms);
-            partitions.push(DescribeLogDirsPartition {
+            topics.entry(name).or_default().push(DescribeLogDirsPartition {
                 partition_index,
                 partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
                 offset_lag: size.offset_lag,
@@ -179,15 +186,11 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
             });
         }
     }
-    let topics = topics.into_iter().map(|(name, (newest, mut partitions))| {
+    let topics = topics.into_iter().map(|(name, mut partitions)| {
         partitions.compact_sort_by_key(|partition| partition.partition_index);
         // Two shards list a log that moves between them.
         partitions.dedup_by_key(|partition| (partition.partition_index, partition.is_future_key));
-        let mut unknown_tags = UnknownTags::default();
-        if state.wants_last_use {
-            topic_use::last_use(exchange, newest).write(&mut unknown_tags);
-        }
-        DescribeLogDirsTopic { name, partitions, unknown_tags }
+        DescribeLogDirsTopic { name, partitions, ..Default::default() }
     });
     let version = exchange.cx.view.map(|view| view.image.metadata_version());
     let can_be_cordoned = version.is_some_and(|version| version.has_cordoned_directories());

@@ -3,19 +3,26 @@
 use acl::Operation::{Describe, Read};
 use acl::Resource::Topic;
 use broker_shard::handlers::exchange::Exchange;
+use network::TopicAccess;
 use protocol::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use protocol::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions};
 use protocol::{OffsetCommitRequest, OffsetDeleteRequest};
 
-/// Removes the topics that the client may not read, and returns their results.
+/// Removes the topics that the client may not read, and returns their results. The others count as
+/// read, because a consumer can work for long on the records that it has already fetched.
 pub(crate) fn take_denied_commits(
-    exchange: &Exchange<'_>,
+    exchange: &mut Exchange<'_>,
     request: &mut OffsetCommitRequest,
 ) -> Vec<OffsetCommitResponseTopic> {
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
         let Err(error_code) = exchange.check_topic(Read, &topic.name, topic.topic_id) else {
+            let by_name = || exchange.cx.image?.topic_id(&topic.name);
+            let by_id = Some(topic.topic_id).filter(|id| exchange.cx.topic_name(*id).is_some());
+            if let Some(id) = by_id.or_else(by_name) {
+                exchange.count_topic(id, TopicAccess::Read, 0);
+            }
             return true;
         };
         let partitions = topic.partitions.iter().map(|it| OffsetCommitResponsePartition {

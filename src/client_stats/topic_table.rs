@@ -26,7 +26,7 @@ const CROWDED_IDLE_MAX: Duration = Duration::from_secs(60);
 pub enum TopicAccess {
     /// It produces records.
     Write,
-    /// It fetches, even if there are no records.
+    /// It fetches, even if there are no records, or commits offsets.
     Read,
 }
 
@@ -38,7 +38,6 @@ pub(crate) type Accesses = [Option<u64>; 2];
 pub struct TopicTable {
     stripes: Arc<[Locked<Stripe>]>,
     next_pruned: Arc<Locked<usize>>,
-    started: Arc<Locked<Option<Instant>>>,
 }
 
 #[derive(Debug, Default)]
@@ -80,15 +79,15 @@ impl Default for TopicTable {
         Self {
             stripes: (0..STRIPES).map(|_| Locked::default()).collect(),
             next_pruned: Arc::default(),
-            started: Arc::default(),
         }
     }
 }
 
 impl TopicTable {
-    /// For how long the node has known its topics.
-    pub fn age(&self, now: Instant) -> Duration {
-        now.since(self.started.with(|it| it.unwrap_or(now)))
+    /// The topics that clients have used.
+    pub fn topics(&self) -> Vec<TopicId> {
+        let topics = |it: &mut Stripe| Vec::from_iter(it.topics.keys().copied());
+        self.stripes.iter().flat_map(|it| it.with(topics)).collect()
     }
 
     /// When a client last wrote to the topic, and when one last read it.
@@ -123,8 +122,7 @@ impl TopicTable {
     }
 
     /// Forgets the deleted topics in one part of the table. Successive calls cover all of it.
-    pub fn on_metadata(&self, now: Instant, exists: impl Fn(TopicId) -> bool) {
-        self.started.with(|it| _ = it.get_or_insert(now));
+    pub fn prune(&self, exists: impl Fn(TopicId) -> bool) {
         let index = self.next_pruned.with(|it| std::mem::replace(it, (*it + 1) % STRIPES));
         self.stripes[index].with(|stripe| {
             let deleted = stripe.topics.extract_if(|id, _| !exists(*id));

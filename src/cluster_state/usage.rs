@@ -9,8 +9,8 @@ use crate::snapshot::Snapshot;
 /// The replicas of one topic on one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoredTopic {
-    /// The size of their logs, with future replicas.
-    pub size_bytes: u64,
+    /// The size of their logs, with future replicas. None if it has only clients of the topic.
+    pub size_bytes: Option<u64>,
     /// None on Kafka, and on releases before 0.5.0.
     pub last_use: Option<LastUse>,
 }
@@ -20,10 +20,12 @@ pub struct StoredTopic {
 pub struct LastUse {
     /// None if no write is known. A write is known for as long as its record is stored.
     pub since_write_ms: Option<u64>,
-    /// None if no client has fetched from it within `watched_ms`.
+    /// None if no read is known.
     pub since_read_ms: Option<u64>,
-    /// The time since the latest start of a broker, which forgets its readers.
-    pub watched_ms: u64,
+    /// The time since a log without records was created or emptied.
+    pub empty_ms: Option<u64>,
+    /// The time since a replica was opened, at a start or after a move. Earlier use may be forgotten.
+    pub watched_ms: Option<u64>,
 }
 
 /// A topic's use of the cluster, and the clients' use of the topic.
@@ -31,7 +33,7 @@ pub struct LastUse {
 pub struct TopicUsage {
     /// The size of all reported replicas. None if there are none.
     pub disk_bytes: Option<u64>,
-    /// None unless the leaders of all partitions have reported it.
+    /// None unless the brokers of all replicas have reported it. Any of them may have led.
     pub last_use: Option<LastUse>,
     /// The groups that have offsets in it or an assignment.
     pub groups: usize,
@@ -58,11 +60,11 @@ impl Snapshot {
         }
     }
 
-    /// `leaders` has the leader of each partition. With `broker`, only its replicas count as size.
+    /// `replicas` has the broker of each replica. With `broker`, only its replicas count as size.
     pub fn usage(
         &self,
         topic: &Arc<str>,
-        mut leaders: impl Iterator<Item = i32>,
+        mut replicas: impl Iterator<Item = i32>,
         broker: Option<i32>,
     ) -> TopicUsage {
         let key = |broker| (Arc::clone(topic), broker);
@@ -72,8 +74,8 @@ impl Snapshot {
         let last_use = stored().filter_map(|(_, it)| it.last_use).reduce(LastUse::merge);
         let (groups, is_assigned) = self.topic_groups.get(topic).copied().unwrap_or_default();
         TopicUsage {
-            disk_bytes: sizes.map(|(_, it)| it.size_bytes).reduce(u64::saturating_add),
-            last_use: last_use.filter(|_| leaders.all(has_reported)),
+            disk_bytes: sizes.filter_map(|(_, it)| it.size_bytes).reduce(u64::saturating_add),
+            last_use: last_use.filter(|_| replicas.all(has_reported)),
             groups,
             is_assigned,
             is_internal: topic.starts_with("__"),
@@ -89,28 +91,24 @@ impl LastUse {
         Self {
             since_write_ms: latest(self.since_write_ms, other.since_write_ms),
             since_read_ms: latest(self.since_read_ms, other.since_read_ms),
-            watched_ms: self.watched_ms.min(other.watched_ms),
+            empty_ms: latest(self.empty_ms, other.empty_ms),
+            watched_ms: latest(self.watched_ms, other.watched_ms),
         }
-    }
-
-    fn since_any_ms(self) -> Option<u64> {
-        self.since_write_ms.into_iter().chain(self.since_read_ms).min()
     }
 }
 
 impl TopicUsage {
-    /// The time since its last known use, or else the time in which there has been none.
+    /// The time since its last known use. Without a known write, its records are at least as old as
+    /// its empty logs.
     pub fn idle_ms(&self) -> Option<u64> {
         let used = self.last_use.filter(|_| !self.is_internal)?;
-        Some(if self.is_assigned { 0 } else { used.since_any_ms().unwrap_or(used.watched_ms) })
+        let times = [used.since_write_ms.or(used.empty_ms), used.since_read_ms];
+        times.into_iter().flatten().chain(self.is_assigned.then_some(0)).min()
     }
 
-    /// Whether no use within the period is known. Reads before [`LastUse::watched_ms`] are not.
+    /// Whether no use within the period is known. See [`LastUse::watched_ms`].
     pub fn is_unused_for(&self, period: Duration) -> bool {
-        let is_old = |ms| Duration::from_millis(ms) >= period;
-        !self.is_internal
-            && !self.is_assigned
-            && self.last_use.is_some_and(|it| it.since_any_ms().is_none_or(is_old))
+        self.idle_ms().is_some_and(|ms| Duration::from_millis(ms) >= period)
     }
 }
 
@@ -120,24 +118,23 @@ mod tests {
     use crate::{Coordinated, Group, Member};
 
     #[test]
-    fn a_topic_is_unused_only_if_its_leaders_know_of_no_use() {
+    fn a_topic_is_unused_only_if_all_its_brokers_know_of_no_use() {
         let used = |since_write_ms, since_read_ms| {
-            Some(LastUse { since_write_ms, since_read_ms, watched_ms: 5 })
+            Some(LastUse { since_write_ms, since_read_ms, empty_ms: Some(5), watched_ms: Some(5) })
         };
         let (never, old) = (used(None, None), used(Some(200), None));
         for (name, reports, is_assigned, expected) in [
-            ("empty", [never, never], false, (Some(5), true)),
+            ("new", [never, never], false, (Some(5), false)),
             ("old", [never, old], false, (Some(200), true)),
             ("written", [used(Some(99), None), old], false, (Some(99), false)),
             ("read-from-a-follower", [old, used(Some(200), Some(3))], false, (Some(3), false)),
             ("assigned", [old, old], true, (Some(0), false)),
-            ("led-by-kafka", [None, old], false, (None, false)),
-            ("followed-by-kafka", [old, None], false, (Some(200), true)),
+            ("partly-on-kafka", [old, None], false, (None, false)),
             ("__internal", [old, old], false, (None, false)),
         ] {
             let (topic, mut snapshot) = (Arc::<str>::from(name), Snapshot::default());
             for (id, last_use) in (1..).zip(reports) {
-                let stored = StoredTopic { size_bytes: id as u64, last_use };
+                let stored = StoredTopic { size_bytes: Some(id as u64), last_use };
                 snapshot.stored.insert((Arc::clone(&topic), id), stored);
             }
             let member = Member { assignment: vec![(Arc::clone(&topic), 0)], ..Member::default() };
@@ -146,7 +143,7 @@ mod tests {
             state.offsets.insert((Arc::clone(&topic), 1), Default::default());
             snapshot.groups.insert(String::new(), Coordinated { coordinator: 1, state });
             snapshot.index_groups();
-            let usage = snapshot.usage(&topic, [1].into_iter(), None);
+            let usage = snapshot.usage(&topic, [1, 2].into_iter(), None);
             let is_unused = usage.is_unused_for(Duration::from_millis(100));
             assert_eq!((usage.idle_ms(), is_unused), expected, "{name}");
             assert_eq!((usage.disk_bytes, usage.groups), (Some(3), 1));

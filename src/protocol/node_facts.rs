@@ -20,8 +20,10 @@ pub struct LastUse {
     pub since_write_ms: Option<u64>,
     /// The time since a client fetched from it.
     pub since_read_ms: Option<u64>,
-    /// For how long the broker has counted its clients.
-    pub watched_ms: u64,
+    /// For how long those of its logs that have no records have been empty, at least.
+    pub empty_ms: Option<u64>,
+    /// For how long the broker has had all of its logs open. None if it has none.
+    pub watched_ms: Option<u64>,
 }
 
 impl LastUse {
@@ -31,7 +33,8 @@ impl LastUse {
         Some(Self {
             since_write_ms: data.since_write_ms.try_into().ok(),
             since_read_ms: data.since_read_ms.try_into().ok(),
-            watched_ms: data.watched_ms.try_into().ok()?,
+            empty_ms: data.empty_ms.try_into().ok(),
+            watched_ms: data.watched_ms.try_into().ok(),
         })
     }
 
@@ -41,7 +44,8 @@ impl LastUse {
         let data = LastUseData {
             since_write_ms: self.since_write_ms.map_or(-1, signed),
             since_read_ms: self.since_read_ms.map_or(-1, signed),
-            watched_ms: signed(self.watched_ms),
+            empty_ms: self.empty_ms.map_or(-1, signed),
+            watched_ms: self.watched_ms.map_or(-1, signed),
             ..Default::default()
         };
         PrivateEnvelope::update(tags, |it| it.last_use = Some(data));
@@ -84,9 +88,14 @@ mod tests {
         assert_eq!((TopicDefaults::read(&stored), Release::read(&stored)), (Some(defaults), None));
         let stored = assert_writes(10_011, &[1, 5, 1, 1], |it| Release::default().write(it));
         assert_eq!(Release::read(&stored), Some(Release::default()));
-        let used = LastUse { since_write_ms: Some(2), since_read_ms: None, watched_ms: 3 };
-        let counts = [2, -1, 3].map(i64::to_be_bytes).concat();
-        let bytes = [&[1, 6, 26, 1], &counts[..], &[0]].concat();
+        let used = LastUse {
+            since_write_ms: Some(2),
+            since_read_ms: None,
+            empty_ms: Some(4),
+            watched_ms: Some(3),
+        };
+        let counts = [2, -1, 4, 3].map(i64::to_be_bytes).concat();
+        let bytes = [&[1, 6, 34, 1], &counts[..], &[0]].concat();
         assert_eq!(LastUse::read(&assert_writes(10_011, &bytes, |it| used.write(it))), Some(used));
     }
 }

@@ -73,7 +73,7 @@ pub(crate) struct DevOptions {
     #[arg(long)]
     pub(crate) tiered: bool,
     /// Set a broker config (repeatable).
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = without_unit)]
     pub(crate) settings: Vec<String>,
 }
 
@@ -198,4 +198,10 @@ pub(crate) struct ShellOptions {
     /// `help` lists them.
     #[arg(value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
+}
+
+/// Replaces a duration or a size in `KEY=VALUE` by its number, as the commands do.
+fn without_unit(setting: &str) -> Result<String, &'static str> {
+    let Some((key, value)) = setting.split_once('=') else { return Ok(setting.to_owned()) };
+    Ok(format!("{key}={}", client::units::config_value(key.trim(), value.trim())?))
 }

@@ -502,8 +502,10 @@ pub struct LogSize {
     pub directory: u16,
     /// Bytes of its segments.
     pub size_bytes: u64,
-    /// When its newest record was written, in milliseconds since 1970.
-    pub last_write_ms: Option<i64>,
+    /// The time of its newest record, or since which it is empty, in milliseconds since 1970.
+    pub last_change_ms: Option<i64>,
+    /// When its shard opened it.
+    pub opened_at: base::Instant,
     /// The lag of a future replica; −1 if the current log is offline.
     pub offset_lag: i64,
     /// Whether it is a future replica.

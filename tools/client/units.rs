@@ -6,6 +6,15 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SIZE_HINT: &str = "expected a number of bytes, or a size such as 200MB or 1.5GiB";
+/// The ends of the keys that count bytes, but do not say so.
+const SIZE_KEY_ENDS: [&str; 6] = [
+    "throttled.rate",
+    "throttle.rate",
+    "read.min.rate",
+    "scrub.rate",
+    "buffer.size",
+    "receive.size",
+];
 
 /// A positive duration with its unit, such as `90s`, `1.5h` or `1h30m`.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
@@ -28,7 +37,7 @@ pub fn millis(text: &str) -> Option<f64> {
     count_of(MILLISECOND, text)
 }
 
-/// A parser of [`seconds`] that are whole and within the range.
+/// A parser of [`seconds`] within the range. It rounds up to a whole number.
 pub fn whole_seconds(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, String> + Clone {
     move |text| whole(seconds(text), &range, "seconds, or a duration such as 2m")
 }
@@ -60,14 +69,18 @@ pub fn config_value(key: &str, value: &str) -> Result<String, &'static str> {
         Some("seconds") => SECOND,
         Some("minutes") => 60 * SECOND,
         Some("hours") => 3_600 * SECOND,
+        // Java reads `1.5d` and `1.5f` as plain numbers.
+        _ if value.ends_with(['d', 'D', 'f', 'F']) => return Ok(value.into()),
         _ if words().any(|it| matches!(it, "byte" | "bytes"))
-            || key.ends_with("throttled.rate")
-            || key.ends_with("buffer.size") =>
+            || SIZE_KEY_ENDS.iter().any(|it| key.ends_with(it)) =>
         {
             return size(value).map(|it| it.to_string()).ok_or(SIZE_HINT);
         }
         _ => return Ok(value.into()),
     };
+    if value.ends_with('M') {
+        return Err("the unit M is ambiguous; use m for minutes, or d for days");
+    }
     let nanos = duration_or_zero(value)?.as_nanos();
     let is_whole = nanos.is_multiple_of(unit.as_nanos());
     let count = is_whole.then(|| (nanos / unit.as_nanos()).to_string());
@@ -100,8 +113,8 @@ fn count_of(unit: Duration, text: &str) -> Option<f64> {
 }
 
 fn whole(count: Option<f64>, range: &RangeInclusive<u32>, what: &str) -> Result<u32, String> {
-    let count = count.filter(|it| f64::from(*it as u32) == *it).map(|it| it as u32);
-    let error = || format!("expected {} to {} whole {what}", range.start(), range.end());
+    let count = count.map(f64::ceil).filter(|it| f64::from(*it as u32) == *it).map(|it| it as u32);
+    let error = || format!("expected {} to {} {what}", range.start(), range.end());
     count.filter(|it| range.contains(it)).ok_or_else(error)
 }
 
@@ -120,9 +133,9 @@ mod tests {
 
     #[test]
     fn a_number_has_the_unit_of_its_option_and_a_duration_its_own() {
-        assert_eq!(["90", "90s", "1m30s", "1.5m"].map(whole_seconds(1..=90)), [90; 4].map(Ok));
+        assert_eq!(["90", "89500ms", "1m30s", "1.5m"].map(whole_seconds(1..=90)), [90; 4].map(Ok));
         assert_eq!(["2000", "2s", "0"].map(whole_millis(0..=2_000)), [2_000, 2_000, 0].map(Ok));
-        for text in ["", "0", "-1", "91", "2m", "1500ms", "1.5", "NaN", "1MB"] {
+        for text in ["", "0", "-1", "91", "2m", "90001ms", "NaN", "1MB"] {
             assert!(whole_seconds(1..=90)(text).is_err(), "{text}");
         }
     }
@@ -141,6 +154,9 @@ mod tests {
             ("segment.bytes", "1G", None),
             ("log.cleaner.io.max.bytes.per.second", "1MB", Some("1000000")),
             ("producer_byte_rate", "1MiB", Some("1048576")),
+            ("log.cleaner.io.max.bytes.per.second", "1.0d", Some("1.0d")),
+            ("corelane.balancer.throttle.rate", "1KiB", Some("1024")),
+            ("retention.ms", "1M", None),
             ("ssl.key.password", "7d", Some("7d")),
             ("corelane.topic.policy.bytes", "7d", Some("7d")),
         ] {

@@ -42,10 +42,11 @@ pub(crate) fn stored_topics(all: &[DescribeLogDirsResult]) -> SortedMap<Arc<str>
     for topic in all.iter().flat_map(|it| &it.topics) {
         let stored = topics.entry(Arc::from(&*topic.name)).or_default();
         let sizes = topic.partitions.iter().map(|it| it.partition_size.max(0).unsigned_abs());
-        stored.size_bytes = sizes.fold(stored.size_bytes, u64::saturating_add);
+        stored.size_bytes = sizes.chain(stored.size_bytes).reduce(u64::saturating_add);
         let reported = node_facts::LastUse::read(&topic.unknown_tags).map(|it| LastUse {
             since_write_ms: it.since_write_ms,
             since_read_ms: it.since_read_ms,
+            empty_ms: it.empty_ms,
             watched_ms: it.watched_ms,
         });
         stored.last_use = stored.last_use.into_iter().chain(reported).reduce(LastUse::merge);

@@ -141,8 +141,9 @@ impl Selector {
     /// Brokers count the client ids that differ only by numbers together.
     fn names(&self, client: &ClientGroup) -> bool {
         let [principal, id, host] = client.names().map(Option::unwrap_or_default);
-        let is_id =
-            |it: &String| it == id || (id.contains('*') && !it.contains('*') && pattern(it) == id);
+        let is_id = |it: &String| {
+            !it.contains('*') && (it == id || (id.contains('*') && pattern(it) == id))
+        };
         self.user.as_deref().is_none_or(|it| principal.strip_prefix("User:") == Some(it))
             && self.client_id.as_ref().is_none_or(is_id)
             && self.ip.as_ref().is_none_or(|it| it.parse::<IpAddr>().ok() == host.parse().ok())

@@ -53,6 +53,7 @@ pub(crate) struct Table {
 
 impl Report {
     pub(crate) fn field(&mut self, key: &'static str, value: impl Into<Value>) {
+        debug_assert!(!key.ends_with('?'), "only a table has optional columns");
         self.fields.push((key, value.into()));
     }
 
@@ -188,7 +189,7 @@ impl Table {
         json + "]"
     }
 
-    fn keys(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &'static str> {
         self.columns.iter().map(|key| key.trim_end_matches('?')).filter(|key| *key != "|")
     }
 }

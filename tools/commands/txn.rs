@@ -194,7 +194,7 @@ impl Abort {
 fn describe(session: &mut Session, id: &str) -> Result<Report> {
     let (coordinator, transaction) = find(session, id)?;
     let mut report = Report::default();
-    for (key, value) in COLUMNS.split(' ').zip(summary(coordinator, &transaction)) {
+    for (key, value) in Table::new("", COLUMNS).keys().zip(summary(coordinator, &transaction)) {
         report.field(key, value);
     }
     report.field("start_time_ms", transaction.started_ms);

@@ -171,6 +171,7 @@ impl LogSet {
             summary.into_iter().for_each(|it| log.use_summary(it));
             ManagedLog::new(log, key, directory, config, stored)
         });
+        self[token].opened_at = cx.now.mono;
         match stored {
             StoredLog::Existing(..) => self.scheduler.recoveries.push(directory, token, effects),
             StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),

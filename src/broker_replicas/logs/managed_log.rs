@@ -72,6 +72,7 @@ pub struct ManagedLog {
     log: SteadyLog,
     /// Until this time the log syncs by itself, because it is about to move.
     avoids_journal_until: Instant,
+    pub(super) opened_at: Instant,
     registration: Registration,
     /// `None` once the log has opened.
     stored: Option<StoredLog>,
@@ -152,6 +153,7 @@ impl ManagedLog {
             last_stable_offset: Offset(0),
             flush: FlushState::default(),
             avoids_journal_until: Instant::ZERO,
+            opened_at: Instant::ZERO,
             ack_limit: None,
             is_current: false,
             is_paused: false,

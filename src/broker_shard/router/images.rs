@@ -31,7 +31,7 @@ impl Router {
         }
         if cx.setup.is_primary() {
             let (table, image) = (cx.setup.shared.clients.topics(), &view.image);
-            table.on_metadata(cx.now.mono, |id| image.topic(id).is_some());
+            table.prune(|id| image.topic(id).is_some());
         }
         match old {
             _ if self.lifecycle.is_stopping() => {}

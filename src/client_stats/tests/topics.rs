@@ -67,7 +67,7 @@ fn a_shard_loses_no_topic_at_ten_times_its_limit() {
     flush(&mut shard, 0);
     assert!(topics.iter().all(|it| matches!(table.topics().used_at(*it), [None, Some(_)])));
     assert!(read(table.topics(), 1, None, Some("b")).is_incomplete, "a response is limited");
-    (0..STRIPES).for_each(|_| table.topics().on_metadata(at(2), |id| id == topics[0]));
+    (0..STRIPES).for_each(|_| table.topics().prune(|id| id == topics[0]));
     assert_eq!(read(table.topics(), 2, None, None).clients.len(), 1);
 }
 

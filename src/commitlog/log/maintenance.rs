@@ -172,12 +172,11 @@ impl Log {
     }
 
     /// The largest timestamp in its last segment with records, without any I/O. If that is not
-    /// known, the time when the segment was changed, which is later. None if it has never had a record.
-    pub fn last_write_ms(&self) -> Option<i64> {
+    /// known, or there are no records, the time when the segment was created or changed.
+    pub fn last_change_ms(&self) -> Option<i64> {
         let (active, rolled) = self.segments.split_last()?;
         let (segment, largest) = match rolled.last().filter(|_| active.bytes == 0) {
             Some(last) => (last, last.largest_timestamp.get()),
-            None if active.bytes == 0 && active.base.0 == 0 => return None,
             None => (active, self.segments.active_index().largest().map(|it| it.timestamp)),
         };
         Some(largest.filter(|it| *it >= 0).unwrap_or(segment.modified_ms))

@@ -285,7 +285,7 @@
  */
 
 /**
- * `disk_bytes` counts all replicas. The times are null unless all leaders report them, and reads are
+ * `disk_bytes` counts all replicas. The times are null unless all its brokers report them, and reads are
  * known only within `watched_ms`.
  * @typedef {Omit<Topic, "size_bytes" | "bytes_out_per_second"> & {
  *   unreported_partitions: number,

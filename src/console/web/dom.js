@@ -16,6 +16,8 @@ import { sorted, toggle } from "./sorting.js";
 
 /** The length of a full page of the API. */
 const PAGE_ITEMS = 100;
+/** A longer name is wrapped if its table needs the room. */
+const SHORT_NAME_MAX = 20;
 
 /**
  * @template {keyof HTMLElementTagNameMap} K
@@ -44,7 +46,9 @@ export function link(target, text) {
  * @param {string} [title]
  */
 export function name(text, title = "") {
-  return Object.assign(element("bdi", "name", text), { title });
+  return Object.assign(element("bdi", text.length > SHORT_NAME_MAX ? "name long" : "name", text), {
+    title,
+  });
 }
 
 /**

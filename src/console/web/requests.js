@@ -66,7 +66,12 @@ function apis(list, window) {
       ["p50", (it) => duration(total(it)?.p50_ms), "number", "time.p50_ms"],
       ["p99", (it) => duration(total(it)?.p99_ms), "number", "time.p99_ms"],
       ["Max", (it) => duration(total(it)?.max_ms), "number", "time.max_ms"],
-      ["Share of the time", (it) => stageBar(means(it), total(it)?.mean_ms ?? 0), "stages"],
+      [
+        "Share of the time",
+        (it) => stageBar(means(it), total(it)?.mean_ms ?? 0),
+        "stages",
+        "-time.mean_ms",
+      ],
     ],
     "sort",
   );
@@ -76,7 +81,7 @@ function apis(list, window) {
 function slowRequests(list) {
   const slowest = list.items[0]?.total_ms ?? 0;
   return table(
-    { items: list.items },
+    { items: list.items.map((it) => ({ ...it, longest: longestStage(it) })) },
     "No recent requests.",
     [
       ["Time", (it) => clock(it.completed_ms), "muted", "-completed_ms"],
@@ -104,8 +109,8 @@ function slowRequests(list) {
         "partition",
       ],
       ["Total", (it) => duration(it.total_ms), "number", "total_ms"],
-      ["Stages", (it) => stageBar(it.stages, slowest), "stages"],
-      ["Longest stage", longestStage],
+      ["Stages", (it) => stageBar(it.stages, slowest), "stages", "-total_ms"],
+      ["Longest stage", (it) => it.longest, "", "longest"],
     ],
     "sort-slow",
   );

@@ -57,10 +57,14 @@ export function topicsCard(list, query) {
   }
   const replicas = query.broker ? `those on node ${query.broker}` : "all";
   const notes = [`Size counts one replica, and Disk counts ${replicas}.`];
-  const watchedMs = Math.min(...list.items.map((it) => it.watched_ms ?? Infinity));
-  if (watchedMs < Number(query.unused_ms)) {
-    const time = roughDuration(watchedMs);
-    notes.push(`Reads are known only for the last ${time}, since a broker started.`);
+  if (query.unused_ms) {
+    /** @param {ClusterTopic} it */
+    const watched = ({ watched_ms: ms }) =>
+      badge((ms ?? 0) < Number(query.unused_ms) ? "warn" : "plain", roughDuration(ms ?? 0));
+    columns.splice(1, 0, ["Watched for", watched, "number", "watched_ms"]);
+    notes.push(
+      "A restart or a move makes brokers forget earlier use, so check how long they have watched.",
+    );
   }
   const empty = query.unused_ms ? "No topic is known to be unused for so long." : "No topics.";
   const content = [element("div", "note", notes.join(" ")), pagedTable(list, empty, columns)];
@@ -172,7 +176,7 @@ function lastUsed({ idle_ms: idleMs, since_write_ms: writeMs, since_read_ms: rea
  */
 function lastUse({ since_write_ms: writeMs, since_read_ms: readMs }, watchedMs) {
   const read = readMs === null ? `none in the last ${roughDuration(watchedMs)}` : ago(readMs);
-  return `Last write: ${writeMs === null ? "never" : ago(writeMs)}. Last read: ${read}.`;
+  return `Last write: ${writeMs === null ? "none is known" : ago(writeMs)}. Last read: ${read}.`;
 }
 
 /**

@@ -70,8 +70,10 @@ async function ask(width) {
   await click("Topics");
   await firstRow(topic("0000"));
   await click("1 h");
-  await page.getByText("1–100 of 1,998").first().waitFor();
-  await page.getByText("Reads are known only for the last").waitFor();
+  await page.getByText("No topic is known to be unused for so long.").waitFor();
+  await page.goto(page.url().replace("3600000", "1000"));
+  await page.getByText("1–100 of 2,000").first().waitFor();
+  await page.getByRole("columnheader", { name: "Watched for" }).waitFor();
   await row(topic("0000"), "no known use");
   await inspect("unused");
 

@@ -37,10 +37,14 @@ pub(super) fn run(session: &mut Session) -> Result<Report> {
     let offline = Offline::find(&survey.metadata, &|_| controller.is_some()).replicas(session);
     let (mut brokers, releases) = (brokers(&survey), releases(session, &survey));
     let ids = Vec::from_iter(survey.nodes.brokers.keys());
-    brokers.extend("release | maintenance", &|index| {
-        let id = ids[index];
-        row![releases.get(id).cloned(), maintenance.as_ref().map(|it| it.contains_key(id))]
-    });
+    let is_any = maintenance.as_ref().is_some_and(|it| !it.is_empty());
+    brokers.extend(
+        if is_any { "release maintenance" } else { "release | maintenance" },
+        &|index| {
+            let id = ids[index];
+            row![releases.get(id).cloned(), maintenance.as_ref().map(|it| it.contains_key(id))]
+        },
+    );
     let mut report = Report::from(brokers).with(problems).with(offline);
     report.exit_status = match assessment.health() {
         Health::Healthy => 0,

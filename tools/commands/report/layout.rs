@@ -1,12 +1,12 @@
-//! Aligns cells in columns, and fits them to a terminal. No cell is ever cut.
+//! Aligns cells in columns, and fits them to a terminal. No text is ever left out of a cell.
 
-use unicode_width::UnicodeWidthStr;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// A longer cell does not widen its column.
+/// In a pipe, a longer cell does not widen its column.
 const COLUMN_WIDTH_MAX: usize = 100;
 const GAP: usize = 2;
-/// A sentence is not wrapped to less than this.
-const SENTENCE_WIDTH_MIN: usize = 30;
+/// A cell is not wrapped to less than this.
+const WRAPPED_WIDTH_MIN: usize = 24;
 
 /// Removes optional columns until the table fits, and returns their headings. Those without any
 /// value go first, and the others from the right. The first line has the headings.
@@ -15,18 +15,18 @@ pub(super) fn hide_columns(
     is_optional: &[bool],
     width: usize,
 ) -> Vec<String> {
-    let mut widths = widths(lines);
-    if let Some((last, own)) = widths.last_mut().zip(last_width(lines)) {
-        *last = own;
-    }
+    // Names are worth more than optional columns, but a sentence can be wrapped.
+    let widths = widths(lines, |it| {
+        Some(if it.contains(' ') { width_of(it).min(2 * WRAPPED_WIDTH_MIN) } else { width_of(it) })
+    });
     let is_empty = |index: &usize| lines.iter().skip(1).all(|it| matches!(&*it[*index], "-" | "0"));
     let (empty, others): (Vec<_>, Vec<_>) =
         (0..widths.len()).rev().filter(|index| is_optional[*index]).partition(is_empty);
-    let mut total = widths.iter().map(|it| it + GAP).sum::<usize>().saturating_sub(GAP);
+    let mut used = total(&widths);
     let mut is_hidden = vec![false; widths.len()];
     for index in empty.into_iter().chain(others) {
-        if total > width {
-            (total, is_hidden[index]) = (total.saturating_sub(widths[index] + GAP), true);
+        if used > width {
+            (used, is_hidden[index]) = (used.saturating_sub(widths[index] + GAP), true);
         }
     }
     let mut removed = lines.iter_mut().map(|line| {
@@ -38,50 +38,60 @@ pub(super) fn hide_columns(
     headings
 }
 
-/// With a width, a sentence in the last column continues below its start.
+/// With a width, the cells of the widest columns continue on further lines.
 pub(super) fn align(lines: &[Vec<String>], width: Option<usize>) -> String {
-    let (widths, mut text) = (widths(lines), String::new());
+    let fits = |it: &usize| width.is_some() || *it <= COLUMN_WIDTH_MAX;
+    let mut widths = widths(lines, |it| Some(width_of(it)).filter(fits));
+    let Some(width) = width else { return lines.iter().map(|it| padded(it, &widths)).collect() };
+    widths.iter_mut().for_each(|it| *it = width.max(WRAPPED_WIDTH_MIN).min(*it));
+    while total(&widths) > width
+        && let Some(widest) = widths.iter_mut().max().filter(|it| **it > WRAPPED_WIDTH_MIN)
+    {
+        *widest -= 1;
+    }
+    let mut text = String::new();
     for line in lines {
-        let Some((last, cells)) = line.split_last() else { continue };
-        let mut indent = 0;
-        for (width, cell) in widths.iter().zip(cells) {
-            let padding = width.saturating_sub(width_of(cell)) + GAP;
-            text.push_str(cell);
-            text.extend(std::iter::repeat_n(' ', padding));
-            indent += width_of(cell) + padding;
+        let mut rests = Vec::from_iter(line.iter().map(String::as_str));
+        while let Some(last) = rests.iter().rposition(|it| !it.is_empty()) {
+            let parts =
+                rests[..=last].iter_mut().zip(&widths).map(|(it, width)| take_line(it, *width));
+            text.push_str(&padded(&Vec::from_iter(parts), &widths));
         }
-        let room = width.map(|it| it.saturating_sub(indent)).filter(|it| *it >= SENTENCE_WIDTH_MIN);
-        let mut used = 0;
-        for word in last.split_inclusive(' ') {
-            if used > 0 && room.is_some_and(|room| used + width_of(word.trim_end()) > room) {
-                text.truncate(text.trim_end_matches(' ').len());
-                text.push('\n');
-                text.extend(std::iter::repeat_n(' ', indent));
-                used = 0;
-            }
-            text.push_str(word);
-            used += width_of(word);
-        }
-        text.push('\n');
     }
     text
 }
 
-fn widths(lines: &[Vec<String>]) -> Vec<usize> {
-    let widest = |index: usize| {
-        let all = lines.iter().map(|line| width_of(&line[index]));
-        all.filter(|it| *it <= COLUMN_WIDTH_MAX).max().unwrap_or(0)
-    };
+fn padded(cells: &[impl AsRef<str>], widths: &[usize]) -> String {
+    let (mut line, mut padding) = (String::new(), 0);
+    for (width, cell) in widths.iter().zip(cells.iter().map(AsRef::as_ref)) {
+        line.extend(std::iter::repeat_n(' ', padding));
+        line.push_str(cell);
+        padding = width.saturating_sub(width_of(cell)) + GAP;
+    }
+    line + "\n"
+}
+
+/// Splits off as much as fits, and ends that at a space if it has one.
+fn take_line<'a>(rest: &mut &'a str, width: usize) -> &'a str {
+    let mut used = 0;
+    let excess = rest.char_indices().find(|(_, it)| {
+        used += it.width().unwrap_or(0);
+        used > width
+    });
+    let Some((end, next)) = excess.filter(|it| it.0 > 0) else { return std::mem::take(rest) };
+    let space = rest[..end + next.len_utf8()].rfind(' ').filter(|it| *it > 0);
+    let (line, after) = rest.split_at(space.unwrap_or(end));
+    *rest = after.strip_prefix(' ').unwrap_or(after);
+    line
+}
+
+fn widths(lines: &[Vec<String>], of: impl Fn(&str) -> Option<usize>) -> Vec<usize> {
+    let widest = |index: usize| lines.iter().filter_map(|it| of(&it[index])).max().unwrap_or(0);
     (0..lines.first().map_or(0, Vec::len)).map(widest).collect()
 }
 
-/// The width of the last column, whose sentences can be wrapped.
-fn last_width(lines: &[Vec<String>]) -> Option<usize> {
-    let own = |cell: &String| match cell.contains(' ') {
-        true => width_of(cell).min(SENTENCE_WIDTH_MIN),
-        false => width_of(cell),
-    };
-    lines.iter().filter_map(|line| line.last()).map(own).max()
+fn total(widths: &[usize]) -> usize {
+    widths.iter().map(|it| it + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
 fn width_of(cell: &str) -> usize {
@@ -116,5 +126,13 @@ mod tests {
         let wrapped = "KIND  TEXT\nlag   The group has no members to\n      read 1234 records.\n";
         assert_eq!(align(&lines, Some(36)), wrapped);
         assert_eq!(align(&lines, None).lines().count(), 2);
+    }
+
+    #[test]
+    fn a_long_name_continues_in_its_column() {
+        let lines = lines(&["CLIENT|LAG", &format!("{}|7", "日".repeat(20))]);
+        let rows =
+            [format!("CLIENT{}LAG", " ".repeat(21)), "日".repeat(12) + "   7", "日".repeat(8)];
+        assert_eq!(Vec::from_iter(align(&lines, Some(30)).lines()), rows);
     }
 }

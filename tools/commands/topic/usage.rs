@@ -12,7 +12,7 @@ use client_stats::{TopicClients, TopicClientsRequest};
 use cluster_query::BROKERS_AT_ONCE;
 use cluster_state::{Snapshot, TopicUsage};
 
-use crate::report::{Report, Table, counted, duration, row};
+use crate::report::{Report, Table, counted, row};
 use crate::session::Session;
 use crate::terminal;
 
@@ -59,8 +59,8 @@ impl Usage {
         let topics = session.metadata.topics.iter();
         let topics = topics.filter(|(name, _)| contains_in_any_case(name, filter));
         let mut topics = Vec::from_iter(topics.map(|(name, it)| {
-            let leaders = it.partitions.iter().map(|it| it.leader_id);
-            (name, it.partitions.len(), snapshot.usage(&Arc::from(&**name), leaders, self.broker))
+            let replicas = it.partitions.iter().flat_map(|it| it.replica_nodes.iter().copied());
+            (name, it.partitions.len(), snapshot.usage(&Arc::from(&**name), replicas, self.broker))
         }));
         topics.retain(|it| self.broker.is_none() || it.2.disk_bytes.is_some());
         self.note_gaps(&Vec::from_iter(topics.iter().map(|it| it.2)));
@@ -70,8 +70,8 @@ impl Usage {
             Order::Idle => (Reverse(it.idle_ms()), *name),
             Order::Name => (Reverse(None), *name),
         });
-        let columns = "topic partitions? disk_bytes since_write_ms since_read_ms groups? \
-            | assigned idle_ms watched_ms";
+        let columns = "topic partitions? disk_bytes since_write_ms since_read_ms watched_ms \
+            groups? | assigned idle_ms";
         let mut table = Table::new("topics", columns);
         for (name, partitions, it) in topics {
             table.push(row![
@@ -80,10 +80,10 @@ impl Usage {
                 it.disk_bytes,
                 it.last_use.and_then(|it| it.since_write_ms),
                 it.last_use.and_then(|it| it.since_read_ms),
+                it.last_use.and_then(|it| it.watched_ms),
                 it.groups,
                 it.is_assigned,
                 it.idle_ms(),
-                it.last_use.map(|it| it.watched_ms),
             ]);
         }
         Ok(checked(&snapshot).with(table))
@@ -93,17 +93,20 @@ impl Usage {
         let unknown = topics.iter().filter(|it| it.last_use.is_none()).count();
         if unknown > 0 {
             terminal::note(&format!(
-                "Note: the use of {} is unknown, because a leader is missing or does not run \
-                 Corelane 0.5 or later.",
+                "Note: the use of {} is unknown, because a replica's broker is down or does not \
+                 run Corelane 0.5 or later.",
                 counted(unknown, "topic")
             ));
         }
-        let watched_ms = topics.iter().filter_map(|it| Some(it.last_use?.watched_ms)).min();
-        let is_short = |ms: &u64| self.unused.is_none_or(|it| Duration::from_millis(*ms) < it);
-        if let Some(ms) = watched_ms.filter(is_short) {
-            let (kind, time) = (self.unused.map_or("Note", |_| "Warning"), duration(ms));
+        let Some(period) = self.unused else { return };
+        let unused = topics.iter().filter(|it| it.is_unused_for(period));
+        let watched = unused.filter_map(|it| Some(Duration::from_millis(it.last_use?.watched_ms?)));
+        let uncertain = watched.filter(|it| *it < period).count();
+        if uncertain > 0 {
             terminal::note(&format!(
-                "{kind}: reads are known only for the last {time}, since a broker started."
+                "Warning: {} may have been used before the time in WATCHED, when a broker \
+                 restarted or a replica moved.",
+                counted(uncertain, "listed topic")
             ));
         }
     }

@@ -57,8 +57,8 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
 }
 
 fn usage(context: &Context<'_>, topic: &Topic) -> TopicUsage {
-    let leaders = topic.partitions.values().map(|it| it.leader.0);
-    context.snapshot.usage(&topic.name, leaders, context.broker)
+    let replicas = topic.partitions.values().flat_map(|it| it.replicas.iter().map(|id| id.0));
+    context.snapshot.usage(&topic.name, replicas, context.broker)
 }
 
 fn states<'a>(
@@ -96,7 +96,7 @@ fn summary(
     value["idle_ms"] = json!(usage.idle_ms());
     value["since_write_ms"] = json!(usage.last_use.and_then(|it| it.since_write_ms));
     value["since_read_ms"] = json!(usage.last_use.and_then(|it| it.since_read_ms));
-    value["watched_ms"] = json!(usage.last_use.map(|it| it.watched_ms));
+    value["watched_ms"] = json!(usage.last_use.and_then(|it| it.watched_ms));
     if states(context, topic).any(|it| it.tiers.is_some()) {
         value["tiers"] = json!({
             "remote_bytes": whole(sum(|it| Some(it.copy_status()?.remote_bytes as f64))),

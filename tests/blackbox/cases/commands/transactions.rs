@@ -50,6 +50,8 @@ pub(super) fn blocked_group(it: &Fixture) {
         "transactions describe --transactional-id billing",
         template,
     );
+    let keys = it.rows("txn describe billing", "", "{coordinator}{producer_id}{epoch}{timeout_ms}");
+    assert!(keys[0].bytes().all(|it| it.is_ascii_digit()), "{keys:?}");
     it.fails("txn describe missing", "does not exist");
     it.fails("txn abort billing", "pass --yes");
     it.fails("txn abort -t ledger -p 0 --start-offset 1 --yes", "is not hanging");

@@ -3,7 +3,9 @@
 use std::process::Command;
 
 use blackbox::wire::{Batch, recent_timestamp};
-use blackbox::{Broker, Running, Target, await_that, connection, corelane, target};
+use blackbox::{
+    Broker, Finished, NodeClient, Running, Target, await_that, connection, corelane, target,
+};
 use client::requests;
 use protocol::FetchRequest;
 
@@ -34,8 +36,25 @@ pub(super) fn sizes_and_clients(it: &Fixture) {
         assert_eq!(rows(&clients, "groups", "{group}"), ["use-readers"]);
         return;
     }
-    it.await_rows(&format!("{line} --unused 1h"), "topics", "{topic}", &["use-never"]);
-    it.ok(&format!("{line} --unused 1h")).says("Warning: reads are known only for the last");
+    it.await_rows(
+        &format!("{line} --unused 1s --sort name"),
+        "topics",
+        "{topic}",
+        &["use-large", "use-never", "use-small"],
+    );
+    assert!(it.rows(&format!("{line} --unused 1h"), "topics", "{topic}").is_empty(), "all are new");
+    // The reads of a topic stay known when its replicas have left the broker.
+    it.ok("topic create roaming --partitions 1 --replication-factor 1");
+    it.run("produce roaming", "x\n").ok();
+    it.ok("consume roaming --until-end");
+    let leader = it.rows("topic describe roaming", "partitions", "{leader}").remove(0);
+    let other = if leader == "1" { 2 } else { 1 };
+    it.ok(&format!("cluster reassign start --topic roaming --replicas {other} --yes --wait"));
+    let on_old = format!("topic usage --filter roaming --broker {leader}");
+    await_that("the old replica is gone", || it.rows(&on_old, "topics", "{topic}").is_empty());
+    await_that("the read is known", || {
+        it.rows("topic usage --filter roaming", "topics", "{since_read_ms}") != ["-"]
+    });
     for (topic, table, expected) in [
         ("use-small", "writers", &["127.0.0.1"][..]),
         ("use-small", "readers", &["127.0.0.1"]),
@@ -71,11 +90,15 @@ pub(super) fn terminal_width(it: &Fixture) {
             .into_iter()
             .flatten(),
     );
+    let long = format!("wide-{}", "long-name.".repeat(15));
+    it.ok(&format!("topic create {long} --partitions 1"));
     for line in lines {
         let shown = it.on_terminal(&format!("$CORELANE {line} 2>/dev/null"), "").ok();
         assert!(width(&shown.stdout) <= Some(120), "{shown}");
     }
+    it.ok(&format!("topic delete {long} units --yes"));
     if !it.is_kafka {
+        it.ok("topic delete roaming --yes");
         let headings = |text: &str| {
             let line = text.lines().find(|it| it.starts_with("PRINCIPAL")).unwrap_or_default();
             Vec::from_iter(line.split_whitespace().map(str::to_owned))
@@ -99,7 +122,9 @@ fn an_idle_reader_without_a_group_is_a_use_and_a_write_outlasts_a_restart() {
     }
     let mut broker = Broker::start(&[]);
     let mut client = broker.connection();
-    for (topic, age_ms) in [("polled", 7_200_000), ("old", 7_200_000), ("recent", 0)] {
+    for (topic, age_ms) in
+        [("polled", 7_200_000), ("old", 7_200_000), ("recent", 0), ("committed", 7_200_000)]
+    {
         client.create_topic_on(1, topic, 1).expect("creating a topic");
         let batch = Batch { timestamp: recent_timestamp() - age_ms, ..Batch::default() }.encode();
         client.call_at(8, &requests::produce(topic, 0, -1, batch)).expect("a response");
@@ -110,7 +135,12 @@ fn an_idle_reader_without_a_group_is_a_use_and_a_write_outlasts_a_restart() {
     broker.stop();
     broker.start_and_wait();
     let mut reader = connection::open(broker.port()).expect("the broker accepts connections");
-    await_that("only the timestamps are known", || unused(&broker) == ["old", "polled"]);
+    await_that("only timestamps are known", || unused(&broker) == ["committed", "old", "polled"]);
+    run(&broker, "topic usage --unused 1h").says("Warning: 3 listed topics may have been used");
+    NodeClient::new(broker.port()).retry("commit", |it| {
+        it.find_coordinator("group");
+        it.commit("group", "committed", 1).filter(|code| !code.is_error())
+    });
     let mut poll = FetchRequest { session_epoch: 0, ..requests::fetch("polled", 0, 1, 1 << 20) };
     poll.session_id = reader.call_at(11, &poll).expect("a response").session_id;
     await_that("the first request counts", || unused(&broker) == ["old"]);
@@ -125,6 +155,10 @@ fn an_idle_reader_without_a_group_is_a_use_and_a_write_outlasts_a_restart() {
 }
 
 fn list(broker: &Broker, line: &str, table: &str, template: &str) -> Vec<String> {
+    rows(&run(broker, line), table, template)
+}
+
+fn run(broker: &Broker, line: &str) -> Finished {
     let line = format!("{line} --json -b {}", broker.address());
-    rows(&Running::start(Command::new(corelane()).args(line.split(' '))).finish(), table, template)
+    Running::start(Command::new(corelane()).args(line.split(' '))).finish()
 }

@@ -63,7 +63,8 @@ fn a_browser_answers_the_daily_questions_on_a_desktop_and_a_phone() {
         assert_eq!(connection::produce_result(&response.expect("a response")).0, ErrorCode::NONE);
     }
     command(&format!("produce {TOPIC}"), "record\n").finish().ok();
-    let mut reader = command(&format!("consume {busy} --group billing --from-beginning --json"), "");
+    let mut reader =
+        command(&format!("consume {busy} --group billing --from-beginning --json"), "");
     reader.wait_for("value");
 
     let facts = json!({
