@@ -15,9 +15,8 @@ use crate::name::ClientName;
 use crate::shard_topics::ShardTopics;
 use crate::table::ClientTable;
 use crate::topic_table::TopicAccess;
+use crate::windows::INTERVAL;
 
-/// How long a shard holds counts back.
-pub const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the topics of a consumer count as read although they have no new records.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Any pause ends the turn.

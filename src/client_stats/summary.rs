@@ -8,7 +8,7 @@ use protocol::{ApiKey, ErrorCode};
 use crate::counts::{COUNTERS, Counter, Counts};
 use crate::name::pattern;
 use crate::page::{Page, Row};
-use crate::shard::INTERVAL;
+use crate::windows::INTERVAL;
 
 const SOFTWARE_MAX: usize = 8;
 

@@ -6,7 +6,7 @@ use base::{Duration, Instant, Locked, Map, TopicId};
 
 use crate::name::{ClientName, hash};
 use crate::topic_clients::{Flow, TopicClient};
-use crate::windows::Window;
+use crate::windows::{INTERVAL, Window};
 
 /// Each has a lock, so that shards rarely meet at one.
 pub(crate) const STRIPES: usize = 64;
@@ -203,7 +203,7 @@ impl Client {
 
     fn row(&self, now: Instant) -> TopicClient {
         // The bytes of its first entry are those of the preceding interval.
-        let span = now.since(Window::Minute.start(now).max(self.since)) + crate::INTERVAL;
+        let span = now.since(Window::Minute.start(now).max(self.since)) + INTERVAL;
         let [write, read] = self.meters.map(|meter| {
             let mut meter = meter?;
             let since_ms = now.since(meter.at).as_millis() as u64;

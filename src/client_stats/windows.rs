@@ -1,8 +1,11 @@
 //! The recent periods over which a client's activity is summed. They advance without a timer.
 
-use base::Instant;
+use base::{Duration, Instant};
 
 use crate::counts::Counts;
+
+/// How long a shard holds counts back.
+pub const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A window covers the current period of its length and the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

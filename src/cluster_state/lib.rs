@@ -29,4 +29,4 @@ pub use model::{
 pub use snapshot::{BrokerStatus, Coordinated, IncomingReplica, PartitionState, Rate, Snapshot};
 pub use tiers::{CopyStatus, Tiers};
 pub use traffic::{Traffic, TrafficRates};
-pub use usage::{LastUse, StoredTopic, TopicUsage};
+pub use usage::{LastUse, StoredTopic, TopicUsage, Usage};

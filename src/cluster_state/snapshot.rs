@@ -1,7 +1,6 @@
 //! The state of all brokers at about one moment.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 
 use base::{CompactSort, Duration, SortedMap};
 
@@ -11,7 +10,7 @@ use crate::lag::{Cause, GroupLag};
 use crate::model::{Group, LogOffsets, PartitionId, Transaction};
 use crate::tiers::{CopyStatus, Tiers};
 use crate::traffic::Traffic;
-use crate::usage::{StoredTopic, TopicGroups};
+use crate::usage::Usage;
 
 /// The result of querying every broker once. State that no broker reported is absent.
 #[derive(Clone, Debug, Default)]
@@ -38,10 +37,8 @@ pub struct Snapshot {
     pub incoming: SortedMap<(PartitionId, i32), IncomingReplica>,
     /// By broker. Only Corelane brokers with an admin listener count it.
     pub traffic: SortedMap<i32, Traffic>,
-    /// By topic and broker.
-    pub stored: SortedMap<(Arc<str>, i32), StoredTopic>,
-    /// The result of [`Snapshot::index_groups`].
-    pub topic_groups: TopicGroups,
+    /// The sizes and the last use of topics.
+    pub usage: Usage,
 }
 
 /// A replica that is catching up.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{Duration, SortedMap, SortedSet};
 
-use crate::snapshot::Snapshot;
+use crate::model::Group;
 
 /// The replicas of one topic on one broker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,7 +24,7 @@ pub struct LastUse {
     pub since_read_ms: Option<u64>,
     /// The time since a log without records was created or emptied.
     pub empty_ms: Option<u64>,
-    /// The time since a replica was opened, at a start or after a move. Earlier use may be forgotten.
+    /// The time since a start or a move opened a replica. Earlier use may be forgotten.
     pub watched_ms: Option<u64>,
 }
 
@@ -43,14 +43,19 @@ pub struct TopicUsage {
     pub is_internal: bool,
 }
 
-/// The groups of each topic, and whether one of them has assigned it.
-pub(crate) type TopicGroups = SortedMap<Arc<str>, (usize, bool)>;
+/// What the brokers have reported about the use of all topics.
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// By topic and broker.
+    pub stored: SortedMap<(Arc<str>, i32), StoredTopic>,
+    /// The number of each topic's groups, and whether one of them has assigned it.
+    topic_groups: SortedMap<Arc<str>, (usize, bool)>,
+}
 
-impl Snapshot {
-    /// Must be called once the groups are complete, and before [`Self::usage`].
-    pub fn index_groups(&mut self) {
-        self.topic_groups.clear();
-        for group in self.groups.values().map(|it| &it.state) {
+impl Usage {
+    /// Counts groups for their topics.
+    pub fn add_groups<'a>(&mut self, groups: impl Iterator<Item = &'a Group>) {
+        for group in groups {
             let assigned = group.members.iter().flat_map(|it| &it.assignment);
             let assigned = SortedSet::from_iter(assigned.map(|id| &id.0));
             for topic in SortedSet::from_iter(group.mentioned_partitions().map(|id| &id.0)) {
@@ -61,7 +66,7 @@ impl Snapshot {
     }
 
     /// `replicas` has the broker of each replica. With `broker`, only its replicas count as size.
-    pub fn usage(
+    pub fn of(
         &self,
         topic: &Arc<str>,
         mut replicas: impl Iterator<Item = i32>,
@@ -115,7 +120,7 @@ impl TopicUsage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Coordinated, Group, Member};
+    use crate::Member;
 
     #[test]
     fn a_topic_is_unused_only_if_all_its_brokers_know_of_no_use() {
@@ -132,22 +137,21 @@ mod tests {
             ("partly-on-kafka", [old, None], false, (None, false)),
             ("__internal", [old, old], false, (None, false)),
         ] {
-            let (topic, mut snapshot) = (Arc::<str>::from(name), Snapshot::default());
+            let (topic, mut all) = (Arc::<str>::from(name), Usage::default());
             for (id, last_use) in (1..).zip(reports) {
                 let stored = StoredTopic { size_bytes: Some(id as u64), last_use };
-                snapshot.stored.insert((Arc::clone(&topic), id), stored);
+                all.stored.insert((Arc::clone(&topic), id), stored);
             }
             let member = Member { assignment: vec![(Arc::clone(&topic), 0)], ..Member::default() };
             let mut state = Group::default();
             state.members.extend(is_assigned.then_some(member));
             state.offsets.insert((Arc::clone(&topic), 1), Default::default());
-            snapshot.groups.insert(String::new(), Coordinated { coordinator: 1, state });
-            snapshot.index_groups();
-            let usage = snapshot.usage(&topic, [1, 2].into_iter(), None);
+            all.add_groups([&state].into_iter());
+            let usage = all.of(&topic, [1, 2].into_iter(), None);
             let is_unused = usage.is_unused_for(Duration::from_millis(100));
             assert_eq!((usage.idle_ms(), is_unused), expected, "{name}");
             assert_eq!((usage.disk_bytes, usage.groups), (Some(3), 1));
-            assert_eq!(snapshot.usage(&topic, [1].into_iter(), Some(2)).disk_bytes, Some(2));
+            assert_eq!(all.of(&topic, [1].into_iter(), Some(2)).disk_bytes, Some(2));
         }
     }
 }

@@ -5,9 +5,10 @@
 //! rendered from a [`Sample`] of the node and its [`History`], or from what the brokers have
 //! reported (decision 0053).
 //!
-//! Depends on: `acl`, `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`, `metadata`,
-//! `protocol`, `record_search`, `spikes`, `telemetry`. Deliberately absent: sockets, threads and
-//! clocks, which are in `httpd`, `cluster_query` and `corelane`, and any way to change the node.
+//! Depends on: `acl`, `balancer`, `base`, `client_stats`, `cluster_state`, `config`, `group`,
+//! `metadata`, `protocol`, `record_search`, `spikes`, `telemetry`. Deliberately absent: sockets,
+//! threads and clocks, which are in `httpd`, `cluster_query` and `corelane`, and any way to change
+//! the node.
 
 mod access;
 mod api;

@@ -13,7 +13,7 @@ pub struct TopicDefaults(pub Str);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Release(pub Str);
 
-/// In a topic of a DescribeLogDirs response, when clients last used it. The request has an empty one.
+/// In a topic of a DescribeLogDirs response, when it was last used. The request has an empty one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LastUse {
     /// The time since a client wrote to it, or since the timestamp of its newest record.

@@ -58,7 +58,7 @@ pub fn bytes(text: &str) -> Result<u64, &'static str> {
 }
 
 /// Replaces a duration or size in the value of a config or quota by the number that brokers expect.
-/// The key tells the unit. Any other value is left to the broker, which knows what is valid.
+/// The key names the unit. Any other value is left to the broker, which knows what is valid.
 pub fn config_value(key: &str, value: &str) -> Result<String, &'static str> {
     let has_unit = value.starts_with(|it: char| it.is_ascii_digit())
         && value.ends_with(|it: char| it.is_ascii_alphabetic());

@@ -121,7 +121,7 @@ pub fn usage_snapshot(session: &Session) -> Snapshot {
     }
     let mut snapshot = Snapshot::default();
     queries.into_iter().for_each(|query| _ = query.finish(&mut snapshot));
-    snapshot.index_groups();
+    count_groups(&mut snapshot);
     snapshot
 }
 
@@ -150,7 +150,7 @@ impl Connections {
             self.brokers.extend(query.target.key().zip(query.finish(&mut round.snapshot)));
         }
         round.snapshot.rank_groups();
-        round.snapshot.index_groups();
+        count_groups(&mut round.snapshot);
         round.snapshot.measure_backlogs();
         round
     }
@@ -339,6 +339,7 @@ impl Query {
             release: self.release,
         });
         snapshot
+            .usage
             .stored
             .extend(self.stored.into_iter().map(|(it, stored)| ((it, coordinator), stored)));
         snapshot.partitions.extend(self.partitions);
@@ -355,6 +356,11 @@ impl Query {
         }
         self.client
     }
+}
+
+/// Two brokers can list a group, so this follows the last of them.
+fn count_groups(snapshot: &mut Snapshot) {
+    snapshot.usage.add_groups(snapshot.groups.values().map(|it| &it.state));
 }
 
 fn describe_bounded(client: &mut Client, groups: &mut [Group], entries: &mut usize) -> Result<()> {

@@ -102,7 +102,8 @@ impl List {
         let open = transactions::list(session, true, &mut report)?;
         // A transaction that ended during the listing must not look like a hanging one.
         let again = offsets::logs(session, &Vec::from_iter(blocked.iter().map(|it| it.0.clone())));
-        let columns = "topic partition start_offset held_records? transactional_id state? producer_id? age_ms";
+        let columns = "topic partition start_offset held_records? transactional_id \
+             state? producer_id? age_ms";
         let mut table = Table::new("partitions", columns);
         for ((partition, last_stable), log) in blocked.into_iter().zip(again.into_values()) {
             let Some(log) = report.partial(log).filter(|it| it.last_stable == last_stable) else {

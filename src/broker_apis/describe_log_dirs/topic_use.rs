@@ -22,8 +22,8 @@ pub(super) fn list_clients(exchange: &mut Exchange<'_>, request: &TopicClientsRe
     exchange.respond::<DescribeLogDirsRequest>(&response);
 }
 
-/// Adds the field to the topics of one directory. A client may also have used a topic whose replicas
-/// have left, or have committed its offsets here, so the first directory lists such topics too.
+/// Adds the field to the topics of one directory. A client may also have used a topic whose
+/// replicas have left, or have committed its offsets here, so the first directory lists those too.
 pub(super) fn add_last_use(
     exchange: &Exchange<'_>,
     logs: &[LogSize],

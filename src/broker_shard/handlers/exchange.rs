@@ -507,8 +507,8 @@ impl Exchange<'_> {
         self.requests.server_mut().count_topic(self.cx.now.mono, self.id, (topic, access, bytes));
     }
 
-    /// At intervals, counts the topics of a consumer's fetch as read. It may wait in vain for years,
-    /// and still depend on them.
+    /// At intervals, counts the topics of a consumer's fetch as read. A consumer depends on a topic
+    /// even if that has no new records.
     #[inline]
     pub fn count_poll(&mut self, topics: impl FnOnce(&mut Self) -> Vec<TopicId>) {
         if self.requests.server_mut().take_poll(self.cx.now.mono, self.id) {

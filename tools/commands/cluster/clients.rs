@@ -33,7 +33,7 @@ pub(crate) struct Clients {
     /// Cover between once and twice this time, or all since each broker started.
     #[arg(long, default_value = "1m", value_parser = one_of(&Window::NAMED))]
     window: Window,
-    /// Only clients with this text in their principal, client id, host or software, in upper or lower case.
+    /// Only clients with this text in their principal, client id, host or software, in any case.
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// Only the clients of this broker.

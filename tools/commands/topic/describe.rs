@@ -78,8 +78,8 @@ impl Describe {
         let sizes = log_dirs::replica_sizes(session, &partitions);
         let mut table = Table::new(
             "partitions",
-            "partition leader epoch? replicas isr start_offset stable_offset? end_offset size_bytes \
-             | offline_replicas",
+            "partition leader epoch? replicas isr start_offset stable_offset? end_offset \
+             size_bytes | offline_replicas",
         );
         let (mut report, mut total_bytes) = (Report::default(), Some(0));
         for (partition, log) in logs {

@@ -151,7 +151,8 @@ fn has_topic(session: &Session, partition: &PartitionId) -> Result<bool> {
 fn table(found: &[Orphaned]) -> Table {
     let mut table = Table::new(
         "orphans",
-        "topic topic_id partition cause start_offset? end_offset? segments? size_bytes newest_time_ms",
+        "topic topic_id partition cause start_offset? end_offset? segments? size_bytes \
+             newest_time_ms",
     );
     for Orphaned { partition, cause, segments, .. } in found {
         table.push(row![

@@ -60,7 +60,11 @@ impl Usage {
         let topics = topics.filter(|(name, _)| contains_in_any_case(name, filter));
         let mut topics = Vec::from_iter(topics.map(|(name, it)| {
             let replicas = it.partitions.iter().flat_map(|it| it.replica_nodes.iter().copied());
-            (name, it.partitions.len(), snapshot.usage(&Arc::from(&**name), replicas, self.broker))
+            (
+                name,
+                it.partitions.len(),
+                snapshot.usage.of(&Arc::from(&**name), replicas, self.broker),
+            )
         }));
         topics.retain(|it| self.broker.is_none() || it.2.disk_bytes.is_some());
         self.note_gaps(&Vec::from_iter(topics.iter().map(|it| it.2)));

@@ -58,7 +58,7 @@ pub(super) fn detail(context: &Context<'_>) -> Option<Value> {
 
 fn usage(context: &Context<'_>, topic: &Topic) -> TopicUsage {
     let replicas = topic.partitions.values().flat_map(|it| it.replicas.iter().map(|id| id.0));
-    context.snapshot.usage(&topic.name, replicas, context.broker)
+    context.snapshot.usage.of(&topic.name, replicas, context.broker)
 }
 
 fn states<'a>(
