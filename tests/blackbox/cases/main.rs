@@ -31,6 +31,7 @@ mod dev;
 mod directories;
 mod disk_faults;
 mod durability;
+mod ecosystem_campaign;
 mod epoch_bumps;
 mod explain;
 mod failover;
