@@ -112,6 +112,7 @@ pub const LINTERS: &[Prerequisite] = &[
         let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
         succeeds("node", &["--eval", is_recent]) && have_versions(&["npm"])
     }),
+    Prerequisite::packages("gofmt", ["golang-go", "golang"], || succeeds("gofmt", &[])),
 ];
 
 /// What the tests of the full suite need besides.

@@ -26,11 +26,11 @@ jobs:
       matrix:
         include:
           - name: lints
-            command: cargo xtask test --only prerequisites,fmt,tidy,shellcheck,actionlint,ruff,javascript,deny,clippy,doc
+            command: cargo xtask test --only prerequisites,fmt,tidy,shellcheck,actionlint,ruff,javascript,gofmt,deny,clippy,doc
           - name: debug
             command: cargo test && cargo xtask test --only prerequisites,kafka,system,glommio,bundled,loom
           - name: optimised
-            command: cargo xtask test --skip fmt,tidy,shellcheck,actionlint,ruff,deny,clippy,doc,unit,system,glommio,bundled,loom
+            command: cargo xtask test --skip fmt,tidy,shellcheck,actionlint,ruff,gofmt,deny,clippy,doc,unit,system,glommio,bundled,loom
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The suite installs Debian's packages, and some tests need mounts, FUSE and io_uring.

@@ -81,6 +81,7 @@ pub(super) const FULL: &[Step] = &[
     step("actionlint", "lint the hosted workflows", Always, |run| actionlint(&run.root)),
     step("ruff", "Python lints and types (ruff and mypy)", Always, |run| ruff(&run.root)),
     step("javascript", "lint and type-check the console", Always, |run| javascript(&run.root)),
+    step("gofmt", "formatting of the Go clients", Always, |run| gofmt(&run.root)),
     step("kafka", "fetch Kafka into target/kafka and compile the Java programs", Tests, |_| {
         harness::prepare_test_caches()
     }),
@@ -193,6 +194,14 @@ fn javascript(root: &Path) -> Result<(), String> {
         succeed(command.args(arguments).current_dir(root), tool)?;
     }
     Ok(())
+}
+
+/// `go vet` needs the modules, so the campaign `ecosystem` runs it.
+fn gofmt(root: &Path) -> Result<(), String> {
+    let mut command = Command::new("gofmt");
+    command.args(["-l", "tests/blackbox/ecosystem/go"]).current_dir(root);
+    let files = Child::run(&mut command, Duration::from_secs(600))?.stdout;
+    if files.is_empty() { Ok(()) } else { Err(format!("run `gofmt -w` on:\n{files}")) }
 }
 
 /// Advisories are left out: they need a database that changes without a commit here.

@@ -15,7 +15,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 const RATCHET: &str = "xtask/ratchet.txt";
 
 /// The path suffixes of the files to check.
-const SOURCE_SUFFIXES: &[&str] = &[".rs", ".java", ".py", ".sh", ".ci/run"];
+const SOURCE_SUFFIXES: &[&str] = &[".rs", ".go", ".java", ".py", ".sh", ".ci/run"];
 
 /// Sizes by ratchet key: `function PATH NAME`, `file PATH`, or `line PATH` (a count of long lines).
 type Measures = BTreeMap<String, Measure>;
