@@ -24,7 +24,7 @@ func produceWithConfig(
 	stop context.Context, brokers []string, topic string, config *sarama.Config,
 ) error {
 	config.Producer.RequiredAcks = sarama.WaitForAll
-	// The default of three retries, 100 ms apart, can run out during quick kills and restarts.
+	// The default of three retries, 100 ms apart, can run out during a failover, on Kafka too.
 	config.Producer.Retry.Max = 100
 	config.Producer.Return.Successes = true
 	producer, err := sarama.NewAsyncProducer(brokers, config)
