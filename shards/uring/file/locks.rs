@@ -289,13 +289,21 @@ mod tests {
     /// Two descriptors of one file and one of another, as if they were on `file_system`.
     fn files(file_system: u32) -> [OpenFile; 3] {
         let (directory, table) = (tempfile::tempdir().unwrap(), LockTable::default());
-        ["a", "a", "b"].map(|name| {
-            let path = directory.path().join(name);
+        let open = |name: usize| {
+            let path = directory.path().join(name.to_string());
             let mut file = OpenFile::open(&path, true, &Arc::default()).unwrap();
             file.locks = FileLocks::new(Some(file_system));
             file.track_locks(&table);
             file
-        })
+        };
+        // One inode in thousands shares its slot with another, or with the syncs of its disk.
+        let slots = |file: &OpenFile| file.locks.slots.as_ref().map(|it| [it.inode, it.syncs]);
+        let mut candidates = (0..).map(|it| [it, it, it + 1].map(open));
+        let are_apart = |[first, _, other]: &[OpenFile; 3]| {
+            let (first, other) = (slots(first).unwrap(), slots(other).unwrap());
+            !other.contains(&first[0]) && !first.contains(&other[0])
+        };
+        candidates.find(are_apart).unwrap()
     }
 
     #[test]
