@@ -60,13 +60,13 @@ const CLIENTS: [Case; 8] = [
 struct Case {
     /// Also the consumer's topic and group.
     name: &'static str,
-    library: Library,
+    driver: Library,
     job: Option<Job>,
     allowed: Allowed,
 }
 
-const fn case(name: &'static str, library: Library, job: Option<Job>, allowed: Allowed) -> Case {
-    Case { name, library, job, allowed }
+const fn case(name: &'static str, driver: Library, job: Option<Job>, allowed: Allowed) -> Case {
+    Case { name, driver, job, allowed }
 }
 
 /// `CORELANE_CASE` selects the clients whose names contain one of its comma-separated words.
@@ -117,15 +117,15 @@ struct Scene {
 impl Scene {
     fn start(cases: &[Case]) -> Scene {
         for case in cases {
-            case.library.build();
+            case.driver.build();
             case.job.iter().for_each(|job| job.build());
         }
         let mut cluster = Cluster::start_combined(3, SETTINGS);
         let brokers = NODES.map(|id| cluster.node(id).address()).join(",");
         let (admin, mut clients) = (cluster.client(), Vec::new());
-        for &Case { name, library, job, allowed } in cases {
+        for &Case { name, driver, job, allowed } in cases {
             let (brokers, processes) = (brokers.clone(), BTreeMap::new());
-            let mut client = Client { name, library, job, allowed, brokers, processes };
+            let mut client = Client { name, driver, job, allowed, brokers, processes };
             for topic in BTreeSet::from([name, &client.input()]) {
                 admin.create_replicated_topic(topic, PARTITIONS, 3, &[]);
             }
@@ -266,7 +266,7 @@ enum Role {
 /// The processes of one client. Their output stays in `target/ecosystem/run`.
 struct Client {
     name: &'static str,
-    library: Library,
+    driver: Library,
     job: Option<Job>,
     allowed: Allowed,
     brokers: String,
@@ -292,8 +292,8 @@ impl Client {
         let (mut command, arguments): (Command, &[&str]) = match (role, self.job) {
             (Role::Job, None) => return,
             (Role::Job, Some(job)) => (job.command(), &[brokers, &input, name, &checkpoints]),
-            (Role::Producer, _) => (self.library.command(), &["produce", brokers, &input]),
-            _ => (self.library.command(), &["consume", brokers, name]),
+            (Role::Producer, _) => (self.driver.command(), &["produce", brokers, &input]),
+            _ => (self.driver.command(), &["consume", brokers, name]),
         };
         command.args(arguments).current_dir(output("run"));
         let process = Process::spawn(command, &self.log(role), &output("run"));
