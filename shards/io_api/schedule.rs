@@ -11,6 +11,8 @@ pub struct IoSample {
     pub disks: Vec<DiskSample>,
     /// `None` unless the core's sends have recently missed the page cache.
     pub cold_reads: Option<ColdReads>,
+    /// The total time of the core's long turns and late wake-ups since the previous sample.
+    pub turn_delay: Duration,
     /// The age of the oldest segment that the node is copying to remote storage, if there is one.
     pub oldest_upload: Option<Duration>,
     /// The node's memory, of which the page cache counts as used. Only one core measures it.
@@ -26,8 +28,11 @@ pub struct DiskSample {
     pub syncs: (u64, Duration),
     /// The same for write-backs.
     pub write_backs: (u64, Duration),
-    /// The completed steps of write-backs and of readahead, and their total time. Unlike a sync, a
-    /// step has a bounded size, so its time shows the disk's queue.
+    /// The total time of the writes on disk threads that have taken milliseconds, as they do while
+    /// they wait for the file system's journal. An inline write delays its turn instead.
+    pub write_delay: Duration,
+    /// The completed steps of write-backs, of readahead and of small uncached reads, and their total
+    /// time. Unlike a sync, a step has a bounded size, so its time shows the disk's queue.
     pub steps: (u64, Duration),
     /// The steps that have started.
     pub started_steps: u64,

@@ -234,6 +234,7 @@ impl<M: Send + 'static> Core<M> {
             disk.stall = self.files.stall(index, now);
         }
         sample.cold_reads = self.network.cold_reads.take_sample();
+        sample.turn_delay = self.load.take_delay();
         sample.oldest_upload = self.remote.oldest_upload();
         sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();
         for rates in self.machines.iter_mut().filter_map(|it| it.machine.schedule_io(now, sample)) {

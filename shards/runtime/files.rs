@@ -448,9 +448,12 @@ impl Files {
         let queue = DiskQueue { owner, disk: read.open.disk(), kind: QueueKind::Reads };
         let range = position..position + u64::from(length);
         self.busy_mut(&read.file).reads.push(range.clone());
+        let throttle = Arc::clone(self.workers.disks.throttle(queue.disk));
         let job: Job = Box::new(move |shared| {
+            let started = shared.clock().mono();
             let call = || read.open.read(&mut buffer, position, length as usize);
             let result = despite_shortages(shared, call);
+            throttle.add_read(length, shared.clock().mono().since(started));
             JobResult::Read(token, read, range, result, buffer)
         });
         self.workers.submit(queue, job, ctx.now);

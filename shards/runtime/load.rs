@@ -20,6 +20,8 @@ pub(crate) struct LoadMeter {
     cpu_nanos: fn() -> u64,
     /// Of the turns, and of their delays.
     peak: Peak,
+    /// See [`io_api::IoSample::turn_delay`].
+    delay: Duration,
     recorder: Recorder,
     shards: Vec<ShardId>,
 }
@@ -27,8 +29,8 @@ pub(crate) struct LoadMeter {
 impl LoadMeter {
     pub(crate) fn new(recorder: Recorder, shards: Vec<ShardId>) -> Self {
         let (due, cpu_nanos) = (Instant::FAR_FUTURE, uring::thread_cpu_nanos);
-        let peak = Peak::default();
-        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, peak, recorder, shards }
+        let (peak, delay) = (Peak::default(), Duration::ZERO);
+        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, peak, delay, recorder, shards }
     }
 
     /// Also ends the previous turn, unless the core was idle in between.
@@ -66,6 +68,11 @@ impl LoadMeter {
         }
     }
 
+    /// The total time of the long turns and late wake-ups since the last call.
+    pub(crate) fn take_delay(&mut self) -> Duration {
+        std::mem::take(&mut self.delay)
+    }
+
     /// The part of the busy time since the last reading in which the thread did not run.
     fn read_time_off_cpu(&mut self, counters: &Counters) -> u64 {
         let new = ((self.cpu_nanos)(), counters.busy_nanos.read());
@@ -83,6 +90,7 @@ impl LoadMeter {
 
     #[cold]
     fn count_stall(&mut self, now: Instant, time: Duration, kind: StallKind, counters: &Counters) {
+        self.delay += time;
         if time >= STALL_MIN {
             counters.stalls.add(1);
             counters.stall_nanos.add(time.as_nanos() as u64);
@@ -107,6 +115,17 @@ mod tests {
 
     fn meter() -> (LoadMeter, Counters) {
         (LoadMeter::new(Recorder::default(), vec![ShardId(3)]), Counters::default())
+    }
+
+    #[test]
+    fn long_turns_and_late_wake_ups_add_up_to_the_delay() {
+        let (mut meter, counters) = meter();
+        for (start, end, due) in [(0, 1, 10), (11, 14, 20), (25, 26, 99)] {
+            meter.start_turn(at(start), &counters);
+            meter.end_turn(at(end), &counters);
+            meter.expect_turn(at(due));
+        }
+        assert_eq!([(); 2].map(|()| meter.take_delay().as_millis()), [3 + 5, 0]);
     }
 
     #[test]

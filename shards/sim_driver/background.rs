@@ -43,6 +43,7 @@ impl Background {
         IoSample {
             disks,
             cold_reads: (bytes > 0).then_some(ColdReads { bytes, turn_delay }),
+            turn_delay,
             oldest_upload: self.uploads.iter().map(|(age, _)| *age).max(),
             memory: Some(Space { total_bytes: 100, usable_bytes: second % 2 * 100 }),
             is_cpu_saturated: second % 3 == 2,

@@ -60,6 +60,8 @@ pub struct CleaningLimits {
     pub loan: Option<Loan>,
     /// `log.cleaner.io.max.bytes.per.second`, for reads and writes together.
     pub rate: Option<SharedRate>,
+    /// The same limit of the log directory, which keeps its disk's queue short.
+    pub disk_rate: Option<SharedRate>,
     /// Random, so that no client can choose colliding keys.
     pub hash_seed: u64,
 }

@@ -139,8 +139,9 @@ impl EpochCache {
         matches!(self.fallback, Fallback::Emptied)
     }
 
+    /// A former leader that had no appends drops an epoch that its file never had.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
-        self.is_dirty |= self.epochs.truncate_from_end(end);
+        self.is_dirty |= self.epochs.truncate_from_end(end) && self.epochs.format() != self.text;
     }
 
     pub(crate) fn replace(&mut self, epochs: &Epochs) {

@@ -495,6 +495,8 @@ summable! {
         saturated_micros,
         /// Logs that wait to seal or delete a segment.
         deferred_seals,
+        /// Logs that wait to be created.
+        deferred_creations,
         /// Bytes of active segments that a recovery would validate.
         unverified_bytes,
         /// Logs that are being compacted.

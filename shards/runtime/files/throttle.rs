@@ -43,7 +43,7 @@ impl DiskThrottle {
         Self { write_backs, running_write_backs: 0.into(), state: Locked::default() }
     }
 
-    /// Has only the figures of steps and readahead.
+    /// Has only the figures of steps, readahead and delayed writes.
     pub(super) fn sample(&self) -> DiskSample {
         self.state.with(|state| state.sample)
     }
@@ -84,6 +84,23 @@ impl DiskThrottle {
         let used = USED_SLICE.get() + time;
         USED_SLICE.set(if used < slice { used } else { Duration::ZERO });
         used >= slice
+    }
+
+    /// Counts a write on a disk thread, if it has taken milliseconds.
+    pub(super) fn add_write(&self, time: Duration) {
+        if time >= recording::SHORT_MIN {
+            self.state.with(|state| state.sample.write_delay += time);
+        }
+    }
+
+    /// Counts an uncached read as a step, unless its size leaves its time without meaning.
+    pub(super) fn add_read(&self, bytes: u32, time: Duration) {
+        if u64::from(bytes) <= REQUEST_BYTES {
+            self.state.with(|state| {
+                state.sample.started_steps += 1;
+                state.end_step(time);
+            });
+        }
     }
 
     /// Charges one readahead to the rate, and returns when it may start.
@@ -174,6 +191,18 @@ mod tests {
             assert_eq!((&steps[..], result.is_err()), (expected, fails));
             assert_eq!(throttle.sample().steps.0, steps.len() as u64);
         }
+    }
+
+    #[test]
+    fn only_slow_writes_are_delays_and_only_small_reads_are_steps() {
+        let throttle = throttle(DiskLimits::default());
+        for (ms, bytes) in [(1, 4_096), (7, 256 << 10), (30, 1 << 20)] {
+            throttle.add_write(Duration::from_millis(ms));
+            throttle.add_read(bytes, Duration::from_millis(ms));
+        }
+        let DiskSample { write_delay, steps, started_steps, .. } = throttle.sample();
+        assert_eq!(write_delay, Duration::from_millis(37));
+        assert_eq!((steps, started_steps), ((2, Duration::from_millis(8)), 2));
     }
 
     #[test]

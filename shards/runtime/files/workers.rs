@@ -184,9 +184,10 @@ impl Workers {
         self.jobs_in_flight += 1;
         let inbox = Arc::clone(&self.inbox);
         let tally = self.disks.tally(queue.disk, queue.kind);
-        let throttle = matches!(queue.kind, QueueKind::Paths | QueueKind::Removals)
-            .then(|| Arc::clone(self.disks.throttle(queue.disk)))
-            .filter(|_| self.urgent != Some(queue.owner));
+        let throttle =
+            matches!(queue.kind, QueueKind::Paths | QueueKind::Removals | QueueKind::Writes)
+                .then(|| Arc::clone(self.disks.throttle(queue.disk)))
+                .filter(|_| self.urgent != Some(queue.owner));
         Box::new(move || {
             let Inbox { sender, is_notified, shared, thread, waits } = &*inbox;
             if queue.kind == QueueKind::Reads && shared.is_terminated() {
@@ -204,9 +205,13 @@ impl Workers {
             if !is_notified.swap(true, Ordering::AcqRel) {
                 shared.eventfd(*thread).notify();
             }
-            // Between two jobs the thread holds no lock for which an append could wait.
-            if throttle.is_some_and(|it| it.ends_slice(ended.since(started))) {
-                std::thread::yield_now();
+            match (throttle, ended.since(started)) {
+                (Some(throttle), time) if queue.kind == QueueKind::Writes => {
+                    throttle.add_write(time);
+                }
+                // Between two jobs the thread holds no lock for which an append could wait.
+                (Some(throttle), time) if throttle.ends_slice(time) => std::thread::yield_now(),
+                _ => {}
             }
         })
     }

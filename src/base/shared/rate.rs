@@ -21,6 +21,8 @@ pub struct SharedRate(Arc<Locked<State>>);
 struct State {
     meter: RateMeter,
     queue: Queue,
+    /// All usage so far.
+    total: u64,
 }
 
 impl Default for SharedRate {
@@ -33,7 +35,7 @@ impl Default for SharedRate {
 impl SharedRate {
     /// A rate without a limit.
     pub fn new(burst: Burst) -> Self {
-        let state = State { meter: RateMeter::new(burst), queue: Queue::default() };
+        let state = State { meter: RateMeter::new(burst), queue: Queue::default(), total: 0 };
         Self(Arc::new(Locked::new(state)))
     }
 
@@ -44,10 +46,16 @@ impl SharedRate {
 
     /// Counts usage that did not wait for its turn. Returns the time until the debt is paid.
     pub fn record(&self, now: Instant, amount: usize) -> Duration {
-        self.with_meter(|meter| {
+        self.0.with(|State { meter, total, .. }| {
+            *total += amount as u64;
             meter.record(now, amount as f64);
             meter.delay(now)
         })
+    }
+
+    /// All that was recorded and taken so far, with or without a limit.
+    pub fn total(&self) -> u64 {
+        self.0.with(|state| state.total)
     }
 
     /// Returns the part of an estimate that was not used.
@@ -93,13 +101,14 @@ impl RateWaiter {
             return false;
         }
         let ticket = self.place.map(|(ticket, _)| ticket);
-        self.place = self.rate.0.with(|State { meter, queue }| {
+        self.place = self.rate.0.with(|State { meter, queue, total }| {
             let (ticket, ahead) = queue.enter(now, ticket, amount);
             let delay = meter.delay_after(now, ahead.unwrap_or(0) as f64);
             if !delay.is_zero() {
                 return Some((ticket, now + delay.clamp(RETRY_MIN, RETRY_MAX)));
             }
             queue.leave(ticket);
+            *total += amount as u64;
             meter.record(now, amount as f64);
             None
         });

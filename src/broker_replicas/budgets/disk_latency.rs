@@ -1,5 +1,5 @@
-//! Keeps the queue of one disk short, by adapting the limits on write-back and readahead to their
-//! measured latency (decision 0075). Any shard's sample advances it, once per interval.
+//! Keeps the queue of one disk short, by adapting the limits on write-back, readahead and compaction
+//! to its measured latency (decision 0075). Any shard's sample advances it, once per interval.
 
 use base::{Duration, Instant};
 use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
@@ -7,7 +7,7 @@ use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
 /// The time that a step may spend in the disk's queue, or half the base latency if that is more.
 const QUEUE_DELAY: Duration = Duration::from_millis(5);
 /// A latency that lasts this long at the lowest limits is the disk's own.
-const REBASE_AFTER: Duration = Duration::from_secs(1);
+const REBASE_AFTER: Duration = Duration::from_millis(1_500);
 /// A lower latency moves the base by this fraction, because a disk's cache can absorb a few steps.
 const BASE_DECAY_DIVISOR: u32 = 8;
 /// A disk is saturated once it has had a queue for this long, and for some time afterwards.
@@ -19,12 +19,12 @@ const REQUESTS_MAX: f64 = 192.0;
 /// With these factors, a disk under excess demand is slow in about one of five intervals.
 const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 1.1;
-/// The limit on reads does not rise beyond this multiple of their rate.
-const READ_HEADROOM: f64 = 4.0;
+/// A limit on bytes does not rise beyond this multiple of their rate.
+const HEADROOM: f64 = 4.0;
 /// After this time without a slow interval, a limit that is in use doubles with each.
 const CALM_AFTER: Duration = Duration::from_secs(2);
-/// After this time without reads, their limit starts again from the floor.
-const READS_IDLE_AFTER: Duration = Duration::from_secs(10);
+/// After this time without use, it starts again from the floor.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The kernel would let a thread that creates or removes logs keep a shard's CPU for milliseconds.
 const METADATA_SLICE: Duration = Duration::from_micros(200);
 
@@ -33,6 +33,10 @@ const METADATA_SLICE: Duration = Duration::from_micros(200);
 pub(crate) struct Demand {
     /// The lowest limit on reads, in bytes per second. `None` if there is no producer to protect.
     pub(crate) read_floor: Option<u64>,
+    /// The same for the reads and writes of compactions.
+    pub(crate) compaction_floor: Option<u64>,
+    /// What compactions have read and written since the node's start.
+    pub(crate) compacted_bytes: u64,
     /// Whether appends are about to wait for write-back, so that its throughput matters most.
     pub(crate) is_behind: bool,
 }
@@ -45,8 +49,8 @@ pub(crate) struct DiskLatency {
     base: Duration,
     /// `None` until the first adjustment.
     requests: Option<f64>,
-    read_rate: f64,
-    read_at: Instant,
+    reads: ByteLimit,
+    compactions: ByteLimit,
     calm_at: Instant,
     /// For how long the disk has been slow in total, since the limits became the lowest.
     slow_at_floor: Duration,
@@ -55,6 +59,51 @@ pub(crate) struct DiskLatency {
     saturated_until: Instant,
     saturated_time: Duration,
     behind_until: Instant,
+}
+
+/// A limit in bytes per second that follows the latency.
+#[derive(Debug, Default)]
+struct ByteLimit {
+    rate: f64,
+    floor: f64,
+    /// The bytes per second of the last interval.
+    reached: f64,
+    /// The bytes up to the end of that interval.
+    bytes: u64,
+    used_at: Instant,
+}
+
+impl ByteLimit {
+    /// `None` if there is no floor.
+    fn above(&self, floor: Option<u64>) -> Option<f64> {
+        floor.map(|floor| self.rate.max(floor as f64))
+    }
+
+    fn end_interval(&mut self, now: Instant, elapsed: Duration, bytes: u64, floor: Option<u64>) {
+        self.reached = bytes.saturating_sub(self.bytes) as f64 / elapsed.as_secs_f64();
+        (self.bytes, self.floor) = (bytes.max(self.bytes), floor.unwrap_or(0) as f64);
+        if self.reached > 0.0 {
+            self.used_at = now;
+        } else if now >= self.used_at + IDLE_AFTER {
+            self.rate = 0.0;
+        }
+    }
+
+    fn is_at_floor(&self) -> bool {
+        self.reached == 0.0 || self.rate <= self.floor && self.floor > 0.0
+    }
+
+    fn decrease(&mut self) {
+        let rate = self.rate.max(self.floor);
+        self.rate = rate.min(self.reached.max(rate / 2.0)) * DECREASE;
+    }
+
+    fn increase(&mut self, factor: f64) {
+        let rate = self.rate.max(self.floor);
+        if rate < self.reached * HEADROOM {
+            self.rate = rate * factor;
+        }
+    }
 }
 
 impl DiskLatency {
@@ -67,14 +116,13 @@ impl DiskLatency {
         if demand.is_behind {
             self.behind_until = now + SATURATED_FOR;
         }
-        let floor = demand.read_floor.unwrap_or(0) as f64;
         // A shard that was preempted can bring an older sample.
         if now >= self.sampled_at + BUSY_SAMPLE_INTERVAL && sample.steps >= self.sample.steps {
             self.saturated_time += self.saturated_until.min(now).since(self.sampled_at);
-            self.adjust(now, sample, floor);
+            self.adjust(now, sample, demand);
             (self.sample, self.sampled_at) = (sample, now);
         }
-        let read_rate = demand.read_floor.map(|_| self.read_rate.max(floor));
+        let read_rate = self.reads.above(demand.read_floor);
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL) as u64;
         DiskLimits {
             write_back_requests: (now >= self.behind_until).then_some(requests),
@@ -82,6 +130,11 @@ impl DiskLatency {
             readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
             metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
         }
+    }
+
+    /// The limit on compactions, in bytes per second.
+    pub(crate) fn compaction_rate(&self, demand: Demand) -> Option<f64> {
+        self.compactions.above(demand.compaction_floor)
     }
 
     pub(crate) fn is_saturated(&self, now: Instant) -> bool {
@@ -97,7 +150,7 @@ impl DiskLatency {
         self.base + QUEUE_DELAY.max(self.base / 2)
     }
 
-    fn adjust(&mut self, now: Instant, sample: DiskSample, floor: f64) {
+    fn adjust(&mut self, now: Instant, sample: DiskSample, demand: Demand) {
         let (before, elapsed) = (self.sample, now.since(self.sampled_at));
         let steps = (sample.steps.0 - before.steps.0) as u32;
         let latency = sample.steps.1.saturating_sub(before.steps.1).checked_div(steps);
@@ -112,17 +165,20 @@ impl DiskLatency {
         if self.queued >= SATURATED_AFTER {
             self.saturated_until = now + SATURATED_FOR;
         }
-        let reached =
-            sample.read_bytes.saturating_sub(before.read_bytes) as f64 / elapsed.as_secs_f64();
-        if reached > 0.0 {
-            self.read_at = now;
-        } else if now >= self.read_at + READS_IDLE_AFTER {
-            self.read_rate = 0.0;
-        }
-        let Some(latency) = latency else { return };
-        let (requests, rate) =
-            (self.requests.unwrap_or(REQUESTS_INITIAL), self.read_rate.max(floor));
-        let is_at_floor = requests < 2.0 && (reached == 0.0 || rate <= floor && floor > 0.0);
+        self.reads.end_interval(now, elapsed, sample.read_bytes, demand.read_floor);
+        let (bytes, floor) = (demand.compacted_bytes, demand.compaction_floor);
+        self.compactions.end_interval(now, elapsed, bytes, floor);
+        let increase = if now >= self.calm_at { 2.0 } else { INCREASE };
+        let Some(latency) = latency else {
+            // The compaction of a cached log has no steps.
+            if !is_stalled {
+                self.compactions.increase(increase);
+            }
+            return;
+        };
+        let requests = self.requests.unwrap_or(REQUESTS_INITIAL);
+        let is_at_floor =
+            requests < 2.0 && self.reads.is_at_floor() && self.compactions.is_at_floor();
         self.learn_base(
             latency,
             observed * u32::from(is_slow),
@@ -130,17 +186,18 @@ impl DiskLatency {
         );
         if is_slow {
             self.calm_at = now + CALM_AFTER;
-            self.requests = Some((requests * DECREASE).max(1.0));
-            self.read_rate = rate.min(reached.max(rate / 2.0)) * DECREASE;
+            // The queue is in proportion to the requests, so one step can end a long one.
+            let factor = DECREASE.min(self.target().div_duration_f64(latency));
+            self.requests = Some((requests * factor).max(1.0));
+            self.reads.decrease();
+            self.compactions.decrease();
             return;
         }
-        let increase = if now >= self.calm_at { 2.0 } else { INCREASE };
         if is_limited {
             self.requests = Some((requests * increase).min(REQUESTS_MAX));
         }
-        if rate < reached * READ_HEADROOM {
-            self.read_rate = rate * increase;
-        }
+        self.reads.increase(increase);
+        self.compactions.increase(increase);
     }
 
     /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
@@ -159,7 +216,12 @@ mod tests {
     use super::*;
 
     const MB: u64 = 1_000_000;
-    const BUSY: Demand = Demand { read_floor: Some(5 * MB), is_behind: false };
+    const BUSY: Demand = Demand {
+        read_floor: Some(5 * MB),
+        compaction_floor: Some(5 * MB),
+        compacted_bytes: 0,
+        is_behind: false,
+    };
 
     #[derive(Default)]
     struct Disk {
@@ -202,6 +264,15 @@ mod tests {
     }
 
     #[test]
+    fn one_interval_ends_a_long_queue_of_write_backs() {
+        for (ms, expected) in [(6, 5), (10, 4), (80, 1)] {
+            let mut disk = Disk::default();
+            disk.step(ms, BUSY);
+            assert_eq!(disk.limits.write_back_requests, Some(expected), "{ms} ms");
+        }
+    }
+
+    #[test]
     fn readers_get_most_of_the_spare_bandwidth_and_at_least_the_floor() {
         for (spare, expected) in [(1_000, 800..1_000), (20, 16..20), (1, 5..8)] {
             let mut disk = Disk::default();
@@ -216,9 +287,28 @@ mod tests {
     }
 
     #[test]
+    fn compactions_get_most_of_the_spare_bandwidth_and_any_rate_if_they_are_cached() {
+        for (spare, expected) in [(Some(20), 16..20), (Some(1), 5..8), (None, 3_000..3_001)] {
+            let (mut disk, mut demand) = (Disk::default(), BUSY);
+            let rate = settled(|| {
+                let rate = (disk.latency.compaction_rate(demand).unwrap() as u64).min(3_000 * MB);
+                demand.compacted_bytes += rate / 10;
+                if let Some(spare) = spare {
+                    disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, demand);
+                } else {
+                    disk.now = disk.now + BUSY_SAMPLE_INTERVAL;
+                    disk.latency.on_sample(disk.now, disk.sample, demand);
+                }
+                rate
+            });
+            assert!(expected.contains(&(rate / MB)), "{spare:?} MB/s: {rate}");
+        }
+    }
+
+    #[test]
     fn no_limit_holds_back_write_back_that_is_behind_or_readers_of_an_idle_disk() {
         let mut disk = Disk::default();
-        disk.step(100, Demand { read_floor: None, is_behind: true });
+        disk.step(100, Demand { read_floor: None, is_behind: true, ..BUSY });
         assert_eq!(disk.limits, DiskLimits::default());
     }
 

@@ -19,6 +19,8 @@ const CACHE_BYTES_MAX: usize = 256 << 20;
 const DIRTY_BYTES_MIN: u64 = 4 << 20;
 /// The shards together keep this fraction of that cap for themselves.
 const OWN_DIRTY_DIVISOR: u64 = 4;
+/// At the lowest rate of file work, this lets the logs of a small topic begin at once.
+const FILE_WORK_BURST: Duration = Duration::from_millis(100);
 
 /// The budgets of a node's logs.
 #[derive(Debug)]
@@ -55,6 +57,10 @@ pub(crate) struct DiskBudgets {
     pub(crate) timestamp_loads: SharedMemory,
     pub(crate) maintenance: SharedMemory,
     pub(crate) removals: SharedMemory,
+    /// The logs that begin a creation, a seal, a deletion or their removal.
+    pub(crate) file_work: SharedRate,
+    /// The bytes that compactions read and write.
+    pub(crate) compaction: SharedRate,
     /// The turns for segment checkpoints.
     pub(crate) checkpoints: Locked<CheckpointTurns>,
 }
@@ -70,6 +76,14 @@ impl LogBudgets {
         self.dirty_bytes_max.max(DIRTY_BYTES_MIN)
     }
 
+    /// The slots for one kind of file work and the rate for all kinds, by log directory.
+    pub(crate) fn file_work_limits(
+        &self,
+        slots: fn(&DiskBudgets) -> &SharedMemory,
+    ) -> Vec<(SharedMemory, SharedRate)> {
+        self.disks.iter().map(|it| (slots(it).clone(), it.file_work.clone())).collect()
+    }
+
     /// The cleaners set their limits themselves.
     pub(crate) fn of(shards: u16, disks: usize, dirty_bytes_max: u64, cache_bytes: usize) -> Self {
         let (shards, cap) = (u64::from(shards.max(1)), dirty_bytes_max.max(DIRTY_BYTES_MIN));
@@ -83,6 +97,8 @@ impl LogBudgets {
             timestamp_loads: SharedMemory::new(14),
             maintenance: SharedMemory::new(2),
             removals: SharedMemory::new(6),
+            file_work: SharedRate::new(Burst::Saved(FILE_WORK_BURST)),
+            compaction: SharedRate::new(Burst::Saved(Duration::ZERO)),
             checkpoints: Locked::default(),
         };
         Self {

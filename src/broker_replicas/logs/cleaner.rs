@@ -259,7 +259,9 @@ impl Cleaner {
         let wanted = if lane == MAIN { dirty.map_bytes(load_factor) } else { 0 };
         let bytes = wanted.max(self.limits.map_bytes_min()).min(map_bytes_max);
         let Some(loan) = self.lanes[lane].memory.borrow(cx.now.mono, bytes) else { return };
+        let disk = &cx.setup.shared.logs.disks[usize::from(logs[token].directory())];
         let limits = CleaningLimits {
+            disk_rate: Some(disk.compaction.clone()),
             map_bytes: loan.amount(),
             map_load_factor: load_factor,
             loan: Some(loan),

@@ -539,7 +539,9 @@ impl LogSet {
 
     #[inline(never)]
     fn start_opening(&mut self, cx: &mut Context<'_>) {
-        while let Some((token, mut effects)) = self.scheduler.next_opened() {
+        let mut wake_at = |at| _ = self.timers.set(at, Timer::Resume);
+        while let Some((token, mut effects)) = self.scheduler.next_opened(cx.now.mono, &mut wake_at)
+        {
             submit(cx, token, &mut effects);
         }
     }
@@ -792,6 +794,12 @@ impl LogSet {
             log.dirty_bytes(),
             log.is_writing_back(),
         );
+    }
+
+    /// Counts an append to a replica that is outside the ISR.
+    #[cold]
+    pub(crate) fn count_catch_up(&mut self, token: Token, bytes: usize) {
+        self.scheduler.count_catch_up(self[token].directory(), bytes);
     }
 
     /// Registers the log for [`Self::resume_blocked`].

@@ -41,7 +41,7 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn new(setup: &Setup) -> Self {
-        let slots = setup.shared.logs.disks.iter().map(|it| it.timestamp_loads.clone()).collect();
+        let slots = setup.shared.logs.file_work_limits(|it| &it.timestamp_loads);
         Self {
             segments: None,
             producers: ProducerExpiry::new(setup),

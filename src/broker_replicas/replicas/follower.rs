@@ -96,6 +96,9 @@ impl Followers {
         partition.follow_high_watermark(log, data.high_watermark);
         if log.end_offset() > log_end {
             logs.schedule_flush(token);
+            if !partition.is_in_sync() {
+                logs.count_catch_up(token, data.records.len());
+            }
         }
         if data.log_start > start {
             self.advance_log_start(cx, logs, token);

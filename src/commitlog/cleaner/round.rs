@@ -128,8 +128,14 @@ impl Round {
         out: &mut LogEffects,
     ) -> Self {
         let (base, rate) = (patch.remaining.start, Some(rate));
-        let limits =
-            CleaningLimits { map_bytes: 0, map_load_factor: 0.5, loan: None, rate, hash_seed: 0 };
+        let limits = CleaningLimits {
+            map_bytes: 0,
+            map_load_factor: 0.5,
+            loan: None,
+            rate,
+            disk_rate: None,
+            hash_seed: 0,
+        };
         let scan = Scan::new(now, ExpiryGuard::Paused, base, base..base, base, &limits);
         patch.output.create_files(STEP, out);
         Self {
@@ -341,9 +347,9 @@ impl Round {
     }
 
     fn throttle(&mut self, now: Now, bytes: usize) {
-        if let Some(rate) = &self.limits.rate {
-            self.throttled_until = now.mono + rate.record(now.mono, bytes);
-        }
+        let rates = self.limits.rate.iter().chain(&self.limits.disk_rate);
+        let delay = rates.map(|rate| rate.record(now.mono, bytes)).max();
+        self.throttled_until = now.mono + delay.unwrap_or_default();
     }
 
     fn process(&mut self, cx: &CleanerContext<'_>) {

@@ -22,6 +22,7 @@ const LIMITS: CleaningLimits = CleaningLimits {
     map_load_factor: 0.9,
     loan: None,
     rate: None,
+    disk_rate: None,
     hash_seed: 7,
 };
 const HOUR_MS: i64 = 3600 * 1000;
@@ -635,12 +636,21 @@ fn a_swap_waits_for_space() {
 }
 
 #[test]
-fn the_throttle_delays_the_cleaner() {
+fn the_lower_of_the_configured_rate_and_that_of_the_disk_delays_the_cleaner() {
+    for rates in [[Some(1e3), None], [None, Some(1e3)], [Some(1e6), Some(1e3)]] {
+        clean_at_1000_bytes_per_second(rates);
+    }
+}
+
+fn clean_at_1000_bytes_per_second(rates: [Option<f64>; 2]) {
     let (mut bench, model) = dirty_log(config());
     let up_to = bench.log.written_end_offset();
-    let rate = base::SharedRate::new(base::Burst::Saved(Duration::ZERO));
-    rate.set_rate(bench.now.mono, Some(1000.0));
-    let limits = CleaningLimits { rate: Some(rate), ..LIMITS };
+    let [rate, disk_rate] = rates.map(|limit| {
+        let rate = base::SharedRate::new(base::Burst::Saved(Duration::ZERO));
+        rate.set_rate(bench.now.mono, limit);
+        Some(rate)
+    });
+    let limits = CleaningLimits { rate, disk_rate, ..LIMITS };
     let bytes = bench.log.size_bytes();
     let began = bench.now.mono;
     bench.log.clean(bench.now, up_to, up_to, limits, &mut bench.out, &mut bench.events);

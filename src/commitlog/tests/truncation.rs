@@ -51,3 +51,16 @@ fn a_truncation_leaves_no_epoch_beyond_the_log_end() {
     bench.run();
     assert_eq!((bench.log.end_offset(), bench.log.latest_leader_epoch()), (Offset(2), None));
 }
+
+#[test]
+fn dropping_an_epoch_without_records_rewrites_the_checkpoint_only_if_that_has_it() {
+    // An epoch is written at once if all records were deleted.
+    for (start, writes) in [(0, false), (13, true)] {
+        let mut bench = deleted_below(start);
+        bench.log.assign_leader_epoch(bench.now, LeaderEpoch(5), &mut bench.out);
+        bench.run();
+        bench.log.truncate_to(bench.now, Offset(13), &mut bench.out, &mut bench.events);
+        assert_ne!(bench.log.latest_leader_epoch(), Some(LeaderEpoch(5)));
+        assert_eq!(!bench.out.is_empty(), writes, "from {start}");
+    }
+}

@@ -20,7 +20,7 @@ const SERVER: [Definition<ServerReport>; 4] = [
     ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
 ];
 
-const DISK: [Definition<DiskWork>; 15] = [
+const DISK: [Definition<DiskWork>; 16] = [
     ("write_bytes_per_second", "The recent rate of appends.", |it| it.write_bytes_per_second),
     ("dirty_bytes", "Appended bytes that are not written back.", |it| it.dirty_bytes),
     ("dirty_limit_bytes", "The dirty bytes at which appends wait.", |it| it.dirty_limit_bytes),
@@ -28,6 +28,7 @@ const DISK: [Definition<DiskWork>; 15] = [
     ("syncs_total", "Completed syncs of files and directories.", |it| it.syncs),
     ("blocked_logs", "Logs whose appends wait for the disk.", |it| it.blocked_logs),
     ("deferred_seals", "Logs that wait to seal or delete a segment.", |it| it.deferred_seals),
+    ("deferred_creations", "Logs that wait to be created.", |it| it.deferred_creations),
     ("unverified_bytes", "Bytes that a recovery would validate.", |it| it.unverified_bytes),
     ("compactions_running", "Logs that are being compacted.", |it| it.compactions_running),
     ("compactions_total", "Completed compactions.", |it| it.compactions),

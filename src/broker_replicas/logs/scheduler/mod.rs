@@ -11,9 +11,9 @@
 //! | 3 | appends of producers | wait at the cap |
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
-//! | 6 | creations, recoveries | a few logs at a time; fewer creations while busy |
-//! | 7 | seals, deletions of segments and logs | a few logs at a time; spread out while busy |
-//! | 8 | cold reads, uploads, removals | limited while busy, but faster than the appends |
+//! | 6 | creations, recoveries | a few logs at a time; creations slow down if they delay appends |
+//! | 7 | seals, deletions of segments and logs | as creations; seals are spread out while busy |
+//! | 8 | cold reads, compactions, uploads, removals | limited while busy, but outrun the appends |
 //! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
 
 mod election_pause;
@@ -24,30 +24,33 @@ mod report;
 mod tests;
 mod write_back;
 
-use base::{Duration, Instant, SharedMemory, Token};
+use base::{Duration, Instant, Token};
 use commitlog::LogEffects;
 use io_api::{DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
 pub(super) use self::pacer::FileWorkPacer;
+use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;
-use crate::budgets::DiskBudgets;
 use crate::budgets::disk_latency::Demand;
+use crate::budgets::file_work_rate::WorkSample;
 use crate::setup::Setup;
 
 /// Logs of one log directory that a shard creates at a time, if the node has slots for them.
 const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
-/// The same in a busy directory. More would keep the CPUs from the shards.
-const BUSY_CREATIONS_MAX: usize = 4;
 /// The same for logs that it recovers. Each holds a read of up to 1 MiB.
 const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 /// The same for logs that seal or delete a segment, unless that is urgent.
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
-/// Such work is spread over this time in a busy directory.
-const MAINTENANCE_SPREAD: Duration = Duration::from_secs(3);
-/// The same two for deleted logs whose files are removed.
+/// The same for deleted logs whose files are removed.
 const REMOVALS_MAX: Tunable = Tunable::new("removed logs", 1, 4);
-const REMOVAL_SPREAD: Duration = Duration::from_millis(750);
+const CREATION_SPREAD: Spread =
+    Spread { min: Duration::ZERO, max: Duration::from_secs(8), group: 4 };
+/// Nothing waits for a seal, but requested syncs would wait behind many.
+const MAINTENANCE_SPREAD: Spread =
+    Spread { min: Duration::from_secs(3), group: 1, ..CREATION_SPREAD };
+/// A removal frees space, and costs much less than a creation.
+const REMOVAL_SPREAD: Spread = Spread { max: Duration::from_secs(1), ..CREATION_SPREAD };
 /// A directory that takes fewer bytes per second has no producers to protect.
 const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
 /// Write-back is behind once less than this fraction of the shared dirty bytes is left.
@@ -73,6 +76,8 @@ pub(super) struct Scheduler {
 #[derive(Clone, Debug, Default)]
 struct Directory {
     write_rate: u64,
+    /// What the shard has appended to replicas outside the ISR since its last sample.
+    catch_up_bytes: u64,
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
     is_saturated: bool,
@@ -85,9 +90,7 @@ impl Scheduler {
     pub(super) fn new(setup: &Setup) -> Self {
         let (budgets, tuning) = (&setup.shared.logs, setup.tuning);
         let limit = |it: Tunable| it.count(tuning);
-        let slots = |of: fn(&DiskBudgets) -> &SharedMemory| {
-            budgets.disks.iter().map(of).cloned().collect::<Vec<_>>()
-        };
+        let slots = |of| budgets.file_work_limits(of);
         Self {
             write_back: DirtyBudget::new(budgets, tuning).on_shard(setup.shard, setup.data_shards),
             creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
@@ -121,12 +124,27 @@ impl Scheduler {
             let budgets = &setup.shared.logs.disks[usize::from(index)];
             let is_behind = self.write_back.is_full(index)
                 || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
-            budgets.load.with(|load| {
-                it.write_rate = load.write_rate(now, self.write_back.take_appended_bytes(index));
+            let work = WorkSample {
+                turn_delay: sample.turn_delay,
+                write_delay: it.sample.write_delay,
+                started: budgets.file_work.total(),
+            };
+            let compacted_bytes = budgets.compaction.total();
+            let (file_work_rate, compaction_rate) = budgets.load.with(|load| {
+                it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
                 it.defers_work = is_busy(&it.write_rate) && has_space(index);
-                let read_floor =
-                    is_busy(&it.write_rate).then(|| rates::disk_read_floor(it.write_rate, floor));
-                let demand = Demand { read_floor, is_behind };
+                let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
+                // No reader has to outrun the copies for a replica that catches up.
+                let live_rate = it.write_rate.saturating_sub(catch_up_rate);
+                let demand = Demand {
+                    read_floor: is_busy(&it.write_rate)
+                        .then(|| rates::disk_read_floor(live_rate, floor)),
+                    compaction_floor: it
+                        .defers_work
+                        .then(|| rates::compaction_floor(it.write_rate, floor)),
+                    compacted_bytes,
+                    is_behind,
+                };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
                 it.is_saturated = load.latency.is_saturated(now);
                 it.saturated_time = load.latency.saturated_time();
@@ -135,7 +153,14 @@ impl Scheduler {
                     .defers_work
                     .then(|| rates::removals(it.write_rate, backlog, it.is_saturated));
                 self.rates.removals.push(rate);
+                let logs_per_second = load.file_work.on_sample(now, work);
+                (
+                    is_busy(&live_rate).then_some(logs_per_second),
+                    load.latency.compaction_rate(demand),
+                )
             });
+            budgets.file_work.set_rate(now, file_work_rate);
+            budgets.compaction.set_rate(now, compaction_rate);
         }
         // Cold reads and uploads compete for the cores, which serve all directories.
         let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
@@ -190,12 +215,19 @@ impl Scheduler {
         self.removals.pop_spaced(now, REMOVAL_SPREAD, is_busy, wake_at)
     }
 
-    /// The next log that may be created or recovered, with its first effects.
-    pub(super) fn next_opened(&mut self) -> Option<(Token, LogEffects)> {
-        let limit = |it| match self.directories[usize::from(it)].defers_work {
-            true => BUSY_CREATIONS_MAX,
-            false => usize::MAX,
-        };
-        self.creations.pop_within(limit).or_else(|| self.recoveries.pop())
+    /// The same for a log that may be created or recovered, with its first effects.
+    pub(super) fn next_opened(
+        &mut self,
+        now: Instant,
+        wake_at: impl FnMut(Instant),
+    ) -> Option<(Token, LogEffects)> {
+        let is_busy = |it| self.directories[usize::from(it)].defers_work;
+        let created = self.creations.pop_spaced(now, CREATION_SPREAD, is_busy, wake_at);
+        created.or_else(|| self.recoveries.pop())
+    }
+
+    /// Counts an append to a replica that is outside the ISR.
+    pub(super) fn count_catch_up(&mut self, directory: u16, bytes: usize) {
+        self.directories[usize::from(directory)].catch_up_bytes += bytes as u64;
     }
 }

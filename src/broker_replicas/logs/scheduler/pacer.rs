@@ -3,19 +3,29 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, SharedMemory, SortedMap, Token};
+use base::{Duration, Instant, RateWaiter, SharedMemory, SharedRate, SortedMap, Token};
 
 use crate::budgets::Slots;
 
 /// The longest delay before the first spaced work of a directory, and between two starts.
 const SPACING_MAX: Duration = Duration::from_millis(200);
 
+/// The time after the last addition within which the waiting work of a busy directory starts.
+/// Between the two bounds, the directory's rate decides.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spread {
+    pub(crate) min: Duration,
+    pub(crate) max: Duration,
+    /// Logs that start together share their syncs, and the wake-ups of their shard.
+    pub(crate) group: usize,
+}
+
 /// Holds what each log's work starts with. A log adds its next work only once the last has begun.
 #[derive(Debug)]
 pub(crate) struct FileWorkPacer<T> {
     running_max: usize,
-    /// The node's slots for this work, by log directory.
-    shared: Vec<SharedMemory>,
+    /// The node's slots for this work, and its rate for all kinds, by log directory.
+    shared: Vec<(SharedMemory, SharedRate)>,
     by_directory: SortedMap<u16, Queue<T>>,
 }
 
@@ -24,45 +34,74 @@ struct Queue<T> {
     slots: Slots,
     running: Vec<Token>,
     waiting: VecDeque<(Token, T)>,
-    /// When the next spaced work may start.
-    start_at: Option<Instant>,
-    /// When all of it should have started. An addition resets this.
-    end_at: Option<Instant>,
+    rate: RateWaiter,
+    /// The further logs of the current group, which start without waiting.
+    admitted: usize,
+    /// Since when the next spaced work has had room.
+    ready_at: Option<Instant>,
+    /// The time of the last addition. It is set by the first check that follows.
+    added_at: Option<Instant>,
+    /// The earliest time for which a check was requested.
+    wake_at: Option<Instant>,
 }
 
 impl<T> Queue<T> {
-    fn new(shared: &SharedMemory) -> Self {
+    fn new((slots, rate): &(SharedMemory, SharedRate)) -> Self {
+        let (slots, rate) = (Slots::new(slots), rate.waiter());
         let (running, waiting) = (Vec::new(), VecDeque::new());
-        Self { slots: Slots::new(shared), running, waiting, start_at: None, end_at: None }
+        Self {
+            slots,
+            running,
+            waiting,
+            rate,
+            admitted: 0,
+            ready_at: None,
+            added_at: None,
+            wake_at: None,
+        }
+    }
+
+    fn has_room(&mut self, running_max: usize) -> bool {
+        !self.waiting.is_empty()
+            && self.running.len() < running_max
+            && self.slots.admit(self.running.len())
     }
 
     fn start(&mut self) -> Option<(Token, T)> {
-        if !self.slots.admit(self.running.len()) {
-            return None;
-        }
-        self.start_at = None;
+        self.rate.cancel();
+        self.ready_at = None;
         self.waiting.pop_front().inspect(|(log, _)| self.running.push(*log))
     }
 
-    /// Whether the next work has waited for its share of the time that is left.
-    fn is_due(
-        &mut self,
-        now: Instant,
-        spread: Duration,
-        wake_at: &mut impl FnMut(Instant),
-    ) -> bool {
-        let left = self.end_at.get_or_insert(now + spread).since(now);
-        let start_at = *self.start_at.get_or_insert_with(|| {
-            let at = now + SPACING_MAX.min(left / self.waiting.len() as u32);
-            wake_at(at);
-            at
+    /// Whether the next work has waited for its share of the time that is left, or for less if the
+    /// rate admits it.
+    fn is_due(&mut self, now: Instant, spread: Spread, wake_at: &mut impl FnMut(Instant)) -> bool {
+        if self.admitted > 0 {
+            self.admitted -= 1;
+            return true;
+        }
+        let group = spread.group.min(self.waiting.len());
+        let (ready_at, added_at) =
+            (*self.ready_at.get_or_insert(now), *self.added_at.get_or_insert(now));
+        let [earliest, latest] = [spread.min, spread.max].map(|spread| {
+            let left = (added_at + spread).since(ready_at.max(added_at));
+            ready_at + SPACING_MAX.min(left / self.waiting.len() as u32) * group as u32
         });
-        start_at <= now
+        if now >= latest || (now >= earliest && self.rate.take(now, group)) {
+            self.admitted = group - 1;
+            return true;
+        }
+        let at = self.rate.retry_at().unwrap_or(earliest).clamp(earliest, latest);
+        if self.wake_at.is_none_or(|set| set <= now || at < set) {
+            self.wake_at = Some(at);
+            wake_at(at);
+        }
+        false
     }
 }
 
 impl<T> FileWorkPacer<T> {
-    pub(crate) fn new(running_max: usize, shared: Vec<SharedMemory>) -> Self {
+    pub(crate) fn new(running_max: usize, shared: Vec<(SharedMemory, SharedRate)>) -> Self {
         Self { running_max, shared, by_directory: SortedMap::new() }
     }
 
@@ -70,13 +109,14 @@ impl<T> FileWorkPacer<T> {
         let shared = &self.shared[usize::from(directory)];
         let queue = self.by_directory.entry(directory).or_insert_with(|| Queue::new(shared));
         queue.waiting.push_back((log, work));
-        queue.end_at = None;
+        queue.added_at = None;
     }
 
     /// Cancels the waiting work. Returns the running logs and the cancelled ones.
     pub(crate) fn stop(&mut self) -> (Vec<Token>, Vec<Token>) {
         let (mut running, mut cancelled) = (Vec::new(), Vec::new());
         for queue in self.by_directory.values_mut() {
+            queue.rate.cancel();
             running.extend(&queue.running);
             cancelled.extend(queue.waiting.drain(..).map(|(log, _)| log));
         }
@@ -94,36 +134,31 @@ impl<T> FileWorkPacer<T> {
 
     /// The work that may start now, oldest first. It then counts as running.
     pub(crate) fn pop(&mut self) -> Option<(Token, T)> {
-        self.pop_within(|_| usize::MAX)
-    }
-
-    /// Like [`Self::pop`], with a further `limit` on the running work of each directory.
-    pub(crate) fn pop_within(&mut self, limit: impl Fn(u16) -> usize) -> Option<(Token, T)> {
-        let mut ready = self.ready().filter(|(directory, it)| it.running.len() < limit(*directory));
-        ready.find_map(|(_, queue)| queue.start())
+        let running_max = self.running_max;
+        self.by_directory
+            .values_mut()
+            .find_map(|it| it.has_room(running_max).then(|| it.start())?)
     }
 
     /// Like [`Self::pop`], but spaces out the work of a directory that `is_busy`, so that appends
-    /// find its queue short. The last starts `spread` after the last addition. This must be called
-    /// again at each time that it passes to `wake_at`.
+    /// need not wait for it. This must be called again at each time that it passes to `wake_at`.
     pub(crate) fn pop_spaced(
         &mut self,
         now: Instant,
-        spread: Duration,
+        spread: Spread,
         is_busy: impl Fn(u16) -> bool,
         mut wake_at: impl FnMut(Instant),
     ) -> Option<(Token, T)> {
-        self.ready().find_map(|(directory, queue)| {
-            let may_start = !is_busy(directory) || queue.is_due(now, spread, &mut wake_at);
+        let running_max = self.running_max;
+        self.by_directory.iter_mut().find_map(|(directory, queue)| {
+            if !queue.has_room(running_max) {
+                // A place in the rate's queue would hold up the other shards.
+                queue.rate.cancel();
+                return None;
+            }
+            let may_start = !is_busy(*directory) || queue.is_due(now, spread, &mut wake_at);
             may_start.then(|| queue.start())?
         })
-    }
-
-    /// The directories that have waiting work and room for it.
-    fn ready(&mut self) -> impl Iterator<Item = (u16, &mut Queue<T>)> {
-        let running_max = self.running_max;
-        let queues = self.by_directory.iter_mut().map(|(directory, queue)| (*directory, queue));
-        queues.filter(move |(_, it)| it.running.len() < running_max && !it.waiting.is_empty())
     }
 
     pub(super) fn waiting(&self, directory: u16) -> usize {
@@ -141,11 +176,17 @@ impl<T> FileWorkPacer<T> {
 
 #[cfg(test)]
 mod tests {
+    use base::Burst;
+
     use super::*;
+
+    fn shared(slots: usize) -> (SharedMemory, SharedRate) {
+        (SharedMemory::new(slots), SharedRate::new(Burst::Saved(Duration::ZERO)))
+    }
 
     #[test]
     fn each_directory_runs_a_few_logs_at_a_time_in_order() {
-        let mut pacer = FileWorkPacer::new(3, vec![SharedMemory::new(9), SharedMemory::new(9)]);
+        let mut pacer = FileWorkPacer::new(3, vec![shared(9), shared(9)]);
         (0..8).for_each(|id| pacer.push(u16::from(id == 7), Token::from_bits(id), id));
         let mut start = |first_running| -> Vec<u64> {
             pacer.retain_running(|log| log.to_bits() >= first_running);
@@ -158,7 +199,7 @@ mod tests {
 
     #[test]
     fn shards_share_the_slots_of_a_directory_and_each_keeps_one() {
-        let shared = SharedMemory::new(4);
+        let shared = shared(4);
         let mut shards = [(); 3].map(|()| FileWorkPacer::new(4, vec![shared.clone()]));
         let start = |pacer: &mut FileWorkPacer<()>, count| {
             (0..count).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
@@ -169,25 +210,57 @@ mod tests {
         assert_eq!(start(&mut shards[2], 0), 3);
     }
 
-    /// The milliseconds at which logs start, if they are queued together and each takes no time.
-    fn spaced_starts(logs: u64, is_busy: bool) -> Vec<u128> {
-        let mut pacer = FileWorkPacer::new(2, vec![SharedMemory::new(1)]);
-        let spread = Duration::from_secs(3);
-        let (mut starts, mut timer) = (Vec::new(), Some(Instant::ZERO));
-        (0..logs).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
-        while let Some(now) = timer.take() {
-            while pacer.pop_spaced(now, spread, |_| is_busy, |at| timer = Some(at)).is_some() {
+    /// The milliseconds at which logs start, if each shard queues `logs` and each takes no time.
+    fn spaced_starts(
+        (shards, logs): (usize, u64),
+        (min, max, group): (u64, u64, usize),
+        rate: Option<f64>,
+        is_busy: bool,
+    ) -> Vec<u128> {
+        let (shared, mut starts) = (shared(1), Vec::new());
+        shared.1.set_rate(Instant::ZERO, rate);
+        let spread = Spread { min: Duration::from_secs(min), max: Duration::from_secs(max), group };
+        let mut timers = base::Timers::default();
+        let mut pacers = Vec::from_iter((0..shards).map(|shard| {
+            let mut pacer = FileWorkPacer::new(2, vec![shared.clone()]);
+            (0..logs).for_each(|id| pacer.push(0, Token::from_bits(id), ()));
+            timers.set(Instant::ZERO, shard);
+            pacer
+        }));
+        while let Some(now) = timers.next_at() {
+            let shard = timers.expired(now).unwrap();
+            let (pacer, mut wake_at) = (&mut pacers[shard], |at| _ = timers.set(at, shard));
+            while pacer.pop_spaced(now, spread, |_| is_busy, &mut wake_at).is_some() {
                 starts.push(now.since(Instant::ZERO).as_millis());
                 pacer.retain_running(|_| false);
             }
         }
+        assert_eq!(starts.len(), shards * logs as usize);
         starts
     }
 
     #[test]
-    fn the_work_of_a_busy_directory_is_spread_over_at_most_three_seconds() {
-        assert_eq!(spaced_starts(3, false), [0, 0, 0]);
-        assert_eq!(spaced_starts(3, true), [200, 400, 600]);
-        assert_eq!(spaced_starts(300, true), Vec::from_iter((1..=300).map(|it| it * 10)));
+    fn the_work_of_a_busy_directory_is_spread_over_the_least_time_unless_that_is_too_fast() {
+        assert_eq!(spaced_starts((1, 3), (3, 8, 1), Some(1.0), false), [0, 0, 0]);
+        assert_eq!(spaced_starts((1, 3), (0, 8, 1), None, true), [0, 0, 0]);
+        assert_eq!(spaced_starts((1, 3), (3, 8, 1), None, true), [200, 400, 600]);
+        let every_10_ms = Vec::from_iter((1..=300).map(|it| it * 10));
+        assert_eq!(spaced_starts((1, 300), (3, 8, 1), Some(1_000.0), true), every_10_ms);
+    }
+
+    #[test]
+    fn the_shards_share_the_rate_but_any_number_of_logs_starts_within_the_longest_time() {
+        for (shards, logs, last_ms) in
+            [(1, 400, 3_990..4_100), (10, 40, 3_900..4_100), (63, 1_000, 7_900..8_001)]
+        {
+            let starts = spaced_starts((shards, logs), (0, 8, 1), Some(100.0), true);
+            assert!(last_ms.contains(starts.last().unwrap()), "{shards}: {:?}", starts.last());
+        }
+    }
+
+    #[test]
+    fn a_group_starts_together_and_pays_for_all_its_logs() {
+        let starts = spaced_starts((1, 10), (0, 8, 4), Some(100.0), true);
+        assert_eq!(starts, [0, 0, 0, 0, 40, 40, 40, 40, 80, 80]);
     }
 }

@@ -38,9 +38,14 @@ pub(super) fn uploads(
     (oldest <= Some(UPLOAD_AGE_MAX)).then_some(UPLOAD_RATE_MIN + write_rate * CATCH_UP_FACTOR)
 }
 
-/// What the readers of a directory get together, however slow its disk is. It outruns the appends.
+/// What the readers of a directory get together, however slow its disk is. It outruns the producers.
 pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {
     (floor / DISK_FLOOR_DIVISOR).max(write_rate + write_rate / 4)
+}
+
+/// The same for its compactions, which read each new byte twice and may write it again.
+pub(super) fn compaction_floor(write_rate: u64, floor: u64) -> u64 {
+    (floor / DISK_FLOOR_DIVISOR).max(3 * write_rate)
 }
 
 /// Cold reads are harmless until the core misses its turns, so only that starts a limit.

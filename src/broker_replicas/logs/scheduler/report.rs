@@ -28,6 +28,7 @@ impl Scheduler {
                 dirty_bytes: self.write_back.dirty_bytes(index),
                 blocked_logs: self.write_back.blocked_logs(index) as u64,
                 blocked_micros: it.blocked_time.as_micros() as u64,
+                deferred_creations: self.creations.waiting(index) as u64,
                 deferred_seals: self.maintenance.waiting(index) as u64,
                 ..of_node.unwrap_or_default()
             }

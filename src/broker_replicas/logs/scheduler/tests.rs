@@ -109,6 +109,31 @@ fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
 }
 
 #[test]
+fn readers_of_a_slow_disk_outrun_the_producers_but_not_the_replicas_that_catch_up() {
+    let mut node = Node::new("");
+    let mut floor = |catch_up_rate: u64| {
+        let rates = [(); 30].map(|()| {
+            node.writer.count_catch_up(0, catch_up_rate as usize / 10);
+            node.run(1, 40 * MB).disks[0].read_rate
+        });
+        rates[29]
+    };
+    assert_eq!([0, 32 * MB].map(&mut floor), [50 * MB, 10 * MB].map(Some));
+}
+
+#[test]
+fn compactions_are_limited_only_in_a_busy_directory_that_has_space() {
+    let mut node = Node::new("");
+    for (write_rate, has_space, expected) in
+        [(10 * MB, true, Some(30e6)), (10 * MB, false, None), (0, true, None)]
+    {
+        node.has_space = has_space;
+        node.run(30, write_rate);
+        assert_eq!(node.setup.shared.logs.disks[0].compaction.with_meter(|it| it.rate()), expected);
+    }
+}
+
+#[test]
 fn cold_reads_settle_below_what_causes_delays_and_recover_when_those_end() {
     let mut node = Node::new("");
     let (rate, delays) = node.read(10 * MB, 600 * MB);
@@ -149,12 +174,13 @@ fn each_shard_reports_its_own_queues_and_only_the_primary_the_work_of_the_node()
     node.run(7, MB);
     node.writer.write_back.block(0, LOG);
     node.writer.maintenance.push(0, LOG, ());
+    node.writer.creations.push(0, LOG, Vec::new());
     node.run(3, MB);
     for (shard, of_node) in [(0, [5, MB]), (1, [0, 0])] {
         node.setup.shard = base::ShardId(shard);
         let it = node.writer.report(&node.setup)[0];
         let own = [it.dirty_bytes, it.blocked_logs, it.blocked_micros, it.deferred_seals];
-        assert_eq!(own, [MB / 10, 1, 300_000, 1]);
+        assert_eq!((own, it.deferred_creations), ([MB / 10, 1, 300_000, 1], 1));
         assert_eq!([it.syncs, it.write_bytes_per_second], of_node);
     }
 }
@@ -167,36 +193,47 @@ fn logs(is_busy: bool) -> TestLogs {
     test
 }
 
-#[test]
-fn a_busy_directory_creates_fewer_logs_at_a_time() {
-    for (is_busy, expected) in [(false, 16), (true, 4)] {
-        let mut test = logs(is_busy);
-        for index in 1..=20 {
-            test.manager.logs_mut().open(&mut test.shard.cx(), new_log(index, config(&[])));
-        }
-        assert_eq!(test.shard.pending_io().len(), expected);
+/// Lets time pass in small steps, and completes all file operations.
+fn pass(test: &mut TestLogs, time: Duration) {
+    for _ in 0..100 {
+        test.shard.now.mono = test.shard.now.mono + time / 100;
+        test.manager.on_time(&mut test.shard.cx());
         test.settle();
-        assert!(!test.manager.logs().is_any_loading());
     }
 }
 
 #[test]
-fn a_busy_directory_spreads_the_removal_of_deleted_logs() {
-    for (is_busy, expected) in [(false, [0, 0, 0, 0]), (true, [15, 10, 5, 0])] {
+fn a_busy_directory_creates_a_small_topic_at_once_and_a_large_one_at_its_rate() {
+    for (is_busy, count, expected) in
+        [(false, 100, [0; 3]), (true, 12, [0; 3]), (true, 100, [87, 35, 0])]
+    {
         let mut test = logs(is_busy);
-        let tokens = Vec::from_iter((1..=15).map(|index| test.open(index, config(&[]))));
+        for index in 1..=count {
+            test.manager.logs_mut().open(&mut test.shard.cx(), new_log(index, config(&[])));
+        }
+        let loading = [0, 400, 400].map(|ms| {
+            pass(&mut test, Duration::from_millis(ms));
+            test.manager.logs().loading().count()
+        });
+        assert_eq!(loading, expected, "{count} logs");
+    }
+}
+
+#[test]
+fn a_busy_directory_spreads_the_removal_of_deleted_logs_over_at_most_a_second() {
+    for (is_busy, expected) in [(false, [0, 0, 0]), (true, [284, 132, 0])] {
+        let mut test = logs(false);
+        let tokens = Vec::from_iter((1..=300).map(|index| test.open(index, config(&[]))));
+        is_busy.then(|| test.open_busy());
         for token in &tokens {
             test.manager.delete(&mut test.shard.cx(), *token, Offset(1), Uuid([1; 16]));
         }
         test.settle();
-        let mut left_after = |time: Duration| {
-            test.shard.now.mono = test.shard.now.mono + time;
-            test.manager.on_time(&mut test.shard.cx());
-            test.settle();
+        test.shard.now.mono = test.shard.now.mono + Duration::from_secs(60);
+        let left = [0, 500, 500].map(|ms| {
+            pass(&mut test, Duration::from_millis(ms));
             tokens.iter().filter(|it| test.manager.logs().get(**it).is_some()).count()
-        };
-        let mut left = vec![left_after(Duration::from_secs(60))];
-        left.extend((0..15).map(|_| left_after(REMOVAL_SPREAD / 15)));
-        assert_eq!([0, 5, 10, 15].map(|step| left[step]), expected);
+        });
+        assert_eq!(left, expected);
     }
 }
