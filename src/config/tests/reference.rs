@@ -2,7 +2,8 @@
 //!
 //! A key is honoured if production code outside this crate names it or reads its typed field.
 //! Every other key needs a reason in `ignored_keys.txt`, as does a key that is read but accepts
-//! only Kafka's built-in values.
+//! only Kafka's built-in values. Each of Corelane's own keys needs a meaning in
+//! `corelane_keys.txt`.
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
 use std::fs;
@@ -13,9 +14,12 @@ use regex::Regex;
 
 use crate::broker::{ignores_updates, is_used};
 use crate::key::{BROKER, BROKER_DYNAMIC, CORELANE, Default, GROUP, Key, TOPIC, Table, Update};
+use crate::policy;
 
 const BROKER_TABLES: [&Table; 3] = [&BROKER, &BROKER_DYNAMIC, &CORELANE];
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p config reference";
+/// The start of the keys that Kafka does not have.
+const OWN_PREFIX: &str = "corelane.";
 
 /// Fields and methods that are computed from keys instead of being declared with one.
 const DERIVED: &[(&str, &[&str])] = &[
@@ -47,7 +51,7 @@ and validation. Each has one of four statuses:
 | Status | Meaning |
 |---|---|
 | [Honoured](#honoured) | It takes effect. A config of Kafka means the same as there, apart from \
-the listed [differences](differences.md). The `corelane.*` configs are Corelane's own. |
+the listed [differences](differences.md). |
 | [Restricted](#restricted) | It selects a Java implementation, and only Kafka's built-in \
 ones work. |
 | [Irrelevant](#irrelevant) | It tunes a part of Kafka that Corelane does not have. |
@@ -56,7 +60,18 @@ ones work. |
 A node logs a warning for irrelevant and unsupported broker configs. Such topic and group \
 configs, and
 all client metrics configs, are validated and stored. Brokers warn when one is set and at startup.
-[Running a node](running.md#configuration) explains `corelane.*`.
+
+Corelane also has [configs of its own](#corelanes-own-configs), whose names start with `corelane.`.
+";
+
+const OWN_HEADING: &str = "\
+### Corelane's own configs
+
+Set these in `server.properties`, and restart the node. If *Dynamic* is `cluster`,
+`corelane cluster config --set KEY=VALUE` changes the value for the whole cluster without a restart.
+
+| Config | Type | Default | Dynamic | Meaning |
+|---|---|---|---|---|
 ";
 
 const GROUP_HEADING: &str = "\
@@ -94,6 +109,26 @@ fn the_warning_covers_exactly_the_topic_and_group_keys_that_are_not_read() {
     let groups = GROUP.keys().iter().map(|key| (key.name, crate::is_ignored_for_groups(key.name)));
     let wrong: Vec<_> = topics.chain(groups).filter(|it| it.1 == read.contains(it.0)).collect();
     assert!(wrong.is_empty(), "the lists disagree with what the code reads: {wrong:?}");
+}
+
+#[test]
+fn exactly_the_keys_that_corelane_adds_have_a_meaning() {
+    let mut expected: Vec<String> = CORELANE.keys().iter().map(|key| key.name.to_owned()).collect();
+    for key in TOPIC.keys().iter().chain(GROUP.keys()) {
+        if key.name.starts_with(OWN_PREFIX) {
+            expected.push(key.name.to_owned());
+        }
+    }
+    expected.push(format!("{}NAME", policy::KEY_PREFIX));
+    expected.sort();
+    let listed: Vec<&str> = meanings().into_iter().map(|(name, _)| name).collect();
+    assert_eq!(listed, expected, "corelane_keys.txt must list each key once, in sorted order");
+}
+
+/// The key and the meaning in each line of `corelane_keys.txt`.
+fn meanings() -> Vec<(&'static str, &'static str)> {
+    let lines = include_str!("corelane_keys.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split_once(" | ").expect("a line has two columns")).collect()
 }
 
 /// A line of `ignored_keys.txt`.
@@ -213,24 +248,48 @@ fn honoured_tables(honoured: &SortedSet<&'static str>) -> String {
          *Dynamic* is the widest scope at which `corelane cluster config` can change the value.\n\n\
          | Config | Type | Default | Dynamic |\n|---|---|---|---|\n"
         .to_owned();
-    for key in sorted(&BROKER_TABLES).into_iter().filter(|key| honoured.contains(key.name)) {
-        let scope = match key.update {
-            Update::ReadOnly => "",
-            _ if ignores_updates(key.name) => "stored but ignored",
-            Update::PerBroker => "broker",
-            Update::ClusterWide => "cluster",
-        };
-        text += &row(key, scope);
+    let is_listed = |key: &Key| honoured.contains(key.name) && !key.name.starts_with(OWN_PREFIX);
+    for key in sorted(&BROKER_TABLES).into_iter().filter(|key| is_listed(key)) {
+        text += &row(key, scope(key));
     }
+    text += &own_table();
     for (heading, table) in [("### Topic configs\n", &TOPIC), (GROUP_HEADING, &GROUP)] {
         text += &format!(
             "\n{heading}\n| Config | Type | Default | Inherits from |\n|---|---|---|---|\n"
         );
-        for key in sorted(&[table]).into_iter().filter(|key| honoured.contains(key.name)) {
+        for key in sorted(&[table]).into_iter().filter(|key| is_listed(key)) {
             text += &row(key, &code_list(key.synonyms.iter().map(|(name, _)| *name)));
         }
     }
     text
+}
+
+fn own_table() -> String {
+    let mut text = format!("\n{OWN_HEADING}");
+    for (name, meaning) in meanings() {
+        if let Some(key) = CORELANE.get(name) {
+            text += &row(key, &format!("{} | {meaning}", scope(key)));
+        } else if let Some(key) = TOPIC.get(name) {
+            text += &row(key, &format!("topic | {meaning}"));
+        } else if let Some(key) = GROUP.get(name) {
+            text += &row(key, &format!("group | {meaning}"));
+        } else {
+            assert!(policy::is_key(name), "obsolete line in corelane_keys.txt: {name}");
+            // This row names a family of keys. As a link, it is not taken for one key by tidy.
+            text += &format!("| [`{name}`](policies.md) | string |  | cluster | {meaning} |\n");
+        }
+    }
+    text
+}
+
+/// The widest scope at which a broker config can change without a restart.
+fn scope(key: &Key) -> &'static str {
+    match key.update {
+        Update::ReadOnly => "",
+        _ if ignores_updates(key.name) => "stored but ignored",
+        Update::PerBroker => "broker",
+        Update::ClusterWide => "cluster",
+    }
 }
 
 fn row(key: &Key, last: &str) -> String {
