@@ -12,6 +12,7 @@ mod key;
 mod offset_map;
 mod ordered;
 mod output;
+mod pace;
 mod patch;
 mod round;
 mod scan;

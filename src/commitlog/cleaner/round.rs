@@ -21,9 +21,10 @@
 
 use std::ops::Range;
 
-use base::{Duration, ExpiryGuard, Instant, Now, Offset, SharedRate};
+use base::{ExpiryGuard, Instant, Loan, Now, Offset, SharedRate};
 use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
+use super::pace::Pace;
 use super::scan::{Cursor, Scan};
 use super::{CleanedSegment, CleanerContext, CleanerError, CleaningLimits, Patch, selection};
 use crate::index::EntryCounts;
@@ -36,8 +37,6 @@ use crate::step::{LogEffects, LogStep, RETRY_BACKOFF, Step};
 /// The output is written back in chunks of this size, to keep its final sync short. A sync per
 /// chunk would commit the file system's journal, and so delay the writes of other logs.
 const WRITE_BACK_BYTES: Tunable = Tunable::new("cleaner write-back", 100, 2 << 20);
-/// A shorter delay is not worth a timer.
-const THROTTLE_DELAY_MIN: Duration = Duration::from_millis(1);
 
 const STEP: LogStep = LogStep(Step::Clean);
 
@@ -54,9 +53,11 @@ pub(super) struct Round {
     is_aborted: bool,
     repaired_segment: Option<Offset>,
     uncleanable: Option<Offset>,
-    limits: CleaningLimits,
-    /// When the I/O so far is within the rate limit.
-    throttled_until: Instant,
+    /// The memory of the offset map, which is returned when the round ends.
+    _loan: Option<Loan>,
+    pace: Pace,
+    /// When the effects in flight were issued.
+    issued_at: Instant,
     bytes_read: u64,
     bytes_written: u64,
 }
@@ -156,8 +157,9 @@ impl Round {
             is_retry: false,
             is_aborted: false,
             uncleanable: None,
-            limits,
-            throttled_until: now.mono,
+            pace: Pace::new(now.mono, limits.rate.into_iter().chain(limits.disk_rate)),
+            issued_at: now.mono,
+            _loan: limits.loan,
             bytes_read: 0,
             bytes_written: 0,
         }
@@ -238,7 +240,7 @@ impl Round {
         let result = match outcome {
             FileOutcome::Read(result) if let Stage::Patching(patch) = &mut self.stage => {
                 let scanned = patch.on_read(result);
-                self.throttle(now, scanned);
+                self.pace.charge(now.mono, now.mono, scanned);
                 Ok(())
             }
             // Like a file that ends early, a missing one is damage of its segment only.
@@ -248,7 +250,7 @@ impl Round {
             }
             FileOutcome::Read(result) => result.map(|bytes| {
                 self.bytes_read += bytes.len() as u64;
-                self.throttle(now, bytes.len());
+                self.pace.on_read(now.mono, self.issued_at, bytes.len());
                 self.scan.on_read(bytes);
             }),
             outcome => outcome.done(),
@@ -290,11 +292,11 @@ impl Round {
         self.is_retry = self.resume_at.take().is_some() && self.is_swapping();
         let is_scanning =
             matches!(self.stage, Stage::Mapping(_) | Stage::Copying(_) | Stage::Patching(_));
-        let is_throttled = self.throttled_until > now.mono + THROTTLE_DELAY_MIN;
+        let throttled_until = self.pace.resume_at(now.mono);
         self.resume_at = if std::mem::take(&mut self.needs_retry) {
             Some(now.mono + RETRY_BACKOFF)
-        } else if is_scanning && is_throttled && !self.is_aborted {
-            Some(self.throttled_until)
+        } else if is_scanning && throttled_until.is_some() && !self.is_aborted {
+            throttled_until
         } else {
             self.process(cx);
             self.scan.has_unprocessed().then_some(now.mono)
@@ -309,7 +311,7 @@ impl Round {
             self.stage = next;
         }
         self.issue_swap_effects(cx.segments, out);
-        self.outstanding = out.len() - before;
+        (self.outstanding, self.issued_at) = (out.len() - before, now.mono);
         false
     }
 
@@ -346,12 +348,6 @@ impl Round {
         }
     }
 
-    fn throttle(&mut self, now: Now, bytes: usize) {
-        let rates = self.limits.rate.iter().chain(&self.limits.disk_rate);
-        let delay = rates.map(|rate| rate.record(now.mono, bytes)).max();
-        self.throttled_until = now.mono + delay.unwrap_or_default();
-    }
-
     fn process(&mut self, cx: &CleanerContext<'_>) {
         let (cursor, output) = match &mut self.stage {
             Stage::Mapping(cursor) if !self.is_aborted => (cursor, None),
@@ -380,7 +376,7 @@ impl Round {
         Some(match stage {
             Stage::Mapping(_) if self.is_aborted => return None,
             Stage::Mapping(cursor) => match self.scan.next_to_map(cx.segments, cursor) {
-                Some(cursor) => Stage::Mapping(read(cx.segments, cursor, out)),
+                Some(cursor) => Stage::Mapping(read(cx.segments, cursor, &self.pace, out)),
                 None => {
                     self.scan.start_filtering(cx.segments[0].base);
                     self.start_group(cx, cx.segments[0].base, out)?
@@ -482,7 +478,7 @@ impl Round {
         patch.process(cx);
         let base = patch.output.segment().base;
         if let Some(bytes) = patch.output.write(STEP, out) {
-            self.throttle(now, bytes as usize);
+            self.pace.charge(now.mono, now.mono, bytes as usize);
         } else if patch.output.bytes() - patch.written_back
             >= WRITE_BACK_BYTES.get(cx.segments.tuning())
         {
@@ -516,12 +512,12 @@ impl Round {
         let output = &mut group.output;
         if let Some(bytes) = output.write(STEP, out) {
             self.bytes_written += u64::from(bytes);
-            self.throttle(now, bytes as usize);
+            self.pace.charge(now.mono, now.mono, bytes as usize);
         } else if output.bytes() - group.written_back >= WRITE_BACK_BYTES.get(segments.tuning()) {
             output.write_back(group.written_back, STEP, out);
             group.written_back = output.bytes();
         } else if let Some(cursor) = group.cursor.next(segments, group.last.plus(1)) {
-            group.cursor = read(segments, cursor, out);
+            group.cursor = read(segments, cursor, &self.pace, out);
         } else {
             output.seal(segments.directory(), STEP, out);
             return Stage::Sealing(group);
@@ -541,9 +537,10 @@ impl Stage {
     }
 }
 
-fn read(segments: &Segments, cursor: Cursor, out: &mut LogEffects) -> Cursor {
+fn read(segments: &Segments, cursor: Cursor, pace: &Pace, out: &mut LogEffects) -> Cursor {
     let segment = &segments[segments.index_from(cursor.segment)];
-    let length = cursor.read_bytes.min(segment.bytes - cursor.position);
+    let length =
+        cursor.read_length(segments, pace.read_factor()).min(segment.bytes - cursor.position);
     let (file, position) = (segments.log_of(segment), u64::from(cursor.position));
     out.push(FileEffect::Read { token: STEP, file, position, length });
     cursor

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::segments::Segments;
 
-/// The size of one read, unless a single batch is larger.
+/// The size of the smallest read.
 const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
 /// The uncompressed bytes that one turn processes, in about a millisecond.
 pub(super) const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
@@ -52,7 +52,8 @@ enum Work {
 pub(super) struct Cursor {
     pub(super) segment: Offset,
     pub(super) position: u32,
-    pub(super) read_bytes: u32,
+    /// The least that the next read must have.
+    read_bytes: u32,
     /// The offset after the previous batch.
     next_offset: Offset,
 }
@@ -61,6 +62,11 @@ impl Cursor {
     pub(super) fn at(segments: &Segments, segment: Offset) -> Self {
         let read_bytes = READ_BYTES.get(segments.tuning());
         Self { segment, position: 0, read_bytes, next_offset: segment }
+    }
+
+    /// The size of the next read: `factor` times the smallest, unless a single batch is larger.
+    pub(super) fn read_length(self, segments: &Segments, factor: u32) -> u32 {
+        self.read_bytes.max(READ_BYTES.get(segments.tuning()) * factor)
     }
 
     /// This cursor, or the start of the next segment below `limit` that has batches.
