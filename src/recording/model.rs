@@ -13,6 +13,9 @@ pub const STALL_MIN: Duration = Duration::from_millis(50);
 pub const SHORT_MS_MIN: u32 = 2;
 /// The same as a duration.
 pub const SHORT_MIN: Duration = Duration::from_millis(SHORT_MS_MIN as u64);
+/// The broker of an [`Event::IsrChange`] that stands for created or deleted partitions. Release
+/// 0.4.0 ignores this broker, whereas it could not decode a recording with a new kind of event.
+pub const ALL_REPLICAS: i32 = -1;
 const TEXT_BYTES_MAX: usize = 100;
 
 /// A duration as it is recorded.
@@ -114,7 +117,7 @@ pub enum Event {
     IsrChange {
         /// One of the partitions.
         partition: Partition,
-        /// The broker.
+        /// The broker, or [`ALL_REPLICAS`].
         broker: i32,
         /// False if it has left.
         has_joined: bool,

@@ -1,7 +1,7 @@
 //! The cluster's nodes, and the changes of its metadata that they have all seen.
 
 use base::{CompactSort, SortedMap};
-use recording::{Entry, Event, Recordings};
+use recording::{ALL_REPLICAS, Entry, Event, Recordings};
 
 use crate::conditions::{Condition, Node};
 use crate::model::{CONTEXT_MS, Cause, Spike};
@@ -14,6 +14,10 @@ const FAILOVER_MS: i64 = 3_000;
 const SETTLING_MS: i64 = 5_000;
 /// The recordings do not show when a reassignment began, so it explains only its last seconds.
 const REASSIGNMENT_MS: i64 = 10_000;
+/// Brokers create the logs of new partitions, and make their first writes, within this time.
+const TOPIC_CHANGE_MS: i64 = 15_000;
+/// Creating or deleting fewer partitions in a second does not delay other clients.
+const TOPIC_CHANGE_PARTITIONS_MIN: u32 = 100;
 /// The most changes that follow a spike's sentence.
 const CONSEQUENCES_MAX: usize = 4;
 
@@ -54,9 +58,24 @@ impl<'a> Cluster<'a> {
         Some((cause, clause.to_owned()))
     }
 
-    /// A restart or a catch-up of any broker at about this time. Either delays all of them.
-    pub(crate) fn operation(&self, wait: &Entry) -> Option<Condition> {
-        self.restart(wait).or_else(|| self.catch_up(wait))
+    /// A restart, a catch-up or a large change of topics at about the time of a wait on `node`.
+    /// Each of them delays all brokers.
+    pub(crate) fn operation(&self, node: i32, wait: &Entry) -> Option<Condition> {
+        self.restart(wait).or_else(|| self.catch_up(wait)).or_else(|| self.topic_change(node, wait))
+    }
+
+    fn topic_change(&self, node: i32, wait: &Entry) -> Option<Condition> {
+        let from = wait.start_ms.saturating_sub(TOPIC_CHANGE_MS);
+        let changes = self.changes.between(from, wait.end_ms()).rev();
+        changes.filter(|it| it.count >= TOPIC_CHANGE_PARTITIONS_MIN).find_map(|change| {
+            let Event::IsrChange { broker: ALL_REPLICAS, has_joined, .. } = change.event else {
+                return None;
+            };
+            let verb = if has_joined { "created" } else { "deleted" };
+            let age = wording::time(wait.end_ms().saturating_sub(change.start_ms).max(0));
+            let clause = format!("{age} after {} partitions were {verb}", change.count);
+            Some(Condition::new(Cause::TopicChange, node, clause))
+        })
     }
 
     fn restart(&self, wait: &Entry) -> Option<Condition> {

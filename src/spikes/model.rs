@@ -87,6 +87,8 @@ pub enum Cause {
     Restart,
     /// A broker was copying the records that it needed to join ISRs.
     CatchingUp,
+    /// Many partitions were being created or deleted.
+    TopicChange,
     /// A client did not read its response.
     SlowClient,
     /// Nothing in the recordings accounts for the delay.
@@ -110,6 +112,7 @@ impl Cause {
             Self::Election => "election",
             Self::Restart => "restart",
             Self::CatchingUp => "catching_up",
+            Self::TopicChange => "topic_change",
             Self::SlowClient => "slow_client",
             Self::Unknown => "unknown",
         }

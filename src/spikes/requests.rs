@@ -1,7 +1,8 @@
 //! Follows a slow request from its longest stage to the cause.
 //!
 //! A stall of the request's own shards comes first, because it prolongs any stage. Any broker's
-//! restart or catch-up is named in place of the network, a slow follower or an unknown cause.
+//! restart or catch-up, or a large change of topics, is named in place of the network, a slow
+//! follower or an unknown cause.
 //!
 //! | Stage | Then, in this order | Otherwise |
 //! |---|---|---|
@@ -113,7 +114,7 @@ impl<'a> SlowRequest<'a> {
             Stage::Send => Some(self.here(self.send())),
         };
         let general = || self.backlog().or_else(|| self.late_shard());
-        specific.or_else(|| here(general().or_else(|| cluster.operation(entry))))
+        specific.or_else(|| here(general().or_else(|| cluster.operation(node.id(), entry))))
     }
 
     /// The cause of a simultaneous request that has waited for the same thing.
@@ -201,7 +202,7 @@ impl<'a> SlowRequest<'a> {
         if let Some(backlog) = follower.and_then(backlog) {
             return there(backlog);
         }
-        if let Some(operation) = cluster.operation(entry) {
+        if let Some(operation) = cluster.operation(leader.id(), entry) {
             return there(operation);
         }
         let peers = self.slow_peers(leader.id());

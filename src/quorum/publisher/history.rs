@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, PartitionIndex};
 use metadata::{Change, Image, Topic, TopicChange};
-use recording::{Entry, Event, Partition, Summary};
+use recording::{ALL_REPLICAS, Entry, Event, Partition, Summary};
 
 /// `topics` is the difference in topics. Any number of partitions gives a few entries.
 pub(super) fn between(
@@ -35,7 +35,23 @@ pub(super) fn between(
             }
         }
     }
+    topics.iter().filter_map(|change| resizing(now, change)).for_each(|it| summary.add(it));
     summary.into_entries()
+}
+
+/// The entry for the partitions that a change has created or deleted, if there are any.
+fn resizing(now: Instant, change: &TopicChange) -> Option<Entry> {
+    let (topic, count, has_joined) = match change {
+        TopicChange::Added(topic) => (topic, topic.partitions.len(), true),
+        TopicChange::Removed(topic) => (topic, topic.partitions.len(), false),
+        TopicChange::Changed { old, new } => {
+            (new, new.partitions.len().saturating_sub(old.partitions.len()), true)
+        }
+    };
+    let last = PartitionIndex(topic.partitions.len() as i32 - 1);
+    let partition = Partition::new(Some(&topic.name), last);
+    let event = Event::IsrChange { partition, broker: ALL_REPLICAS, has_joined };
+    (count > 0).then(|| Entry { count: count as u32, ..Entry::new(now, Duration::ZERO, event) })
 }
 
 fn compare(
@@ -64,7 +80,7 @@ mod tests {
     use crate::testing::image_of;
 
     #[test]
-    fn a_storm_of_changes_is_two_entries_and_a_new_topic_is_none() {
+    fn a_storm_of_changes_is_two_entries_and_a_new_or_deleted_topic_is_one() {
         let image = |isr: &[i32]| {
             let topic_id = Uuid([1; 16]);
             let partitions = (0..10_000).map(|partition_id| {
@@ -86,7 +102,12 @@ mod tests {
             Vec::from_iter(entries.into_iter().map(|it| (it.count, it.event)))
         };
         let (before, partition) = (image(&[1, 2]), || Partition { topic: "t".into(), index: 0 });
-        assert_eq!(events(&image_of([]), &before), []);
+        let resized = |has_joined| {
+            let partition = Partition { index: 9_999, ..partition() };
+            [(10_000, Event::IsrChange { partition, broker: ALL_REPLICAS, has_joined })]
+        };
+        assert_eq!(events(&image_of([]), &before), resized(true));
+        assert_eq!(events(&before, &image_of([])), resized(false));
         let expected = [
             (10_000, Event::LeaderChange { partition: partition(), from: 1, to: 2 }),
             (10_000, Event::IsrChange { partition: partition(), broker: 1, has_joined: false }),
