@@ -72,8 +72,8 @@ fn file_system(path: &Path, report: &mut Report) {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     if device.is_ok_and(|it| lacks_lazytime(&mounts, &it)) {
         let text = format!(
-            "{shown} is on ext4, where appends wait for the file system's journal; mount it with \
-             the option `lazytime` to avoid most of these waits"
+            "{shown} is on ext4, where appends wait for the file system's journal; prefer XFS, or \
+             mount it with the option `lazytime` to avoid some of these waits"
         );
         report.note(SUBJECT, &text);
     }
