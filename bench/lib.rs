@@ -7,6 +7,7 @@
     reason = "a measurement reads clocks and files, starts threads and processes, and waits"
 )]
 
+pub mod appends;
 mod background;
 pub mod bare;
 mod callgrind;

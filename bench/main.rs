@@ -2,13 +2,13 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Topic, bare, disk, footprint, holds, suite, volume,
+    Produce, Topic, appends, bare, disk, footprint, holds, suite, volume,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -41,6 +41,11 @@ enum Command {
     },
     /// Write like a replicated load, without a broker: what the disk allows.
     Disk(disk::Options),
+    /// Measure how long the file system alone delays appends while it writes other files back.
+    Appends {
+        /// A directory on the file system to measure.
+        directory: PathBuf,
+    },
     /// Measure the memory and threads of a node with many shards and terabytes of sparse segments.
     Footprint(footprint::Options),
     /// Serve a volume of the suite on the FUSE connection that is standard input.
@@ -108,6 +113,7 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data, peers } => bare::serve(&data, port, &peers),
         Command::Disk(options) => write_to_disk(&options),
+        Command::Appends { directory } => time_appends(&directory),
         Command::Footprint(options) => footprint::run(&options, &mut |line| println!("{line}")),
         Command::Volume => volume::serve().map_err(|error| format!("serving a volume: {error}")),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
@@ -120,6 +126,14 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn time_appends(directory: &Path) -> Result<(), String> {
+    let latencies =
+        appends::run(directory).map_err(|it| format!("{}: {it}", directory.display()))?;
+    let [p99, longest] = [99.0, 100.0].map(|percent| latencies.percentile_ms(percent));
+    println!("p99 {p99:.1} ms, longest wait {longest:.1} ms");
+    Ok(())
 }
 
 fn write_to_disk(options: &disk::Options) -> Result<(), String> {

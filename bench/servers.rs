@@ -181,18 +181,5 @@ impl Server {
 /// The binary to measure. The first call may build it, so make that call before any measurement.
 pub(crate) fn corelane_binary() -> Result<PathBuf, String> {
     static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    BINARY.get_or_init(chosen_or_release_binary).clone()
-}
-
-/// `CORELANE_BIN`, or the binary that the README's `cargo run --release` builds.
-fn chosen_or_release_binary() -> Result<PathBuf, String> {
-    if env::var_os("CORELANE_BIN").is_some() {
-        return harness::corelane_binary();
-    }
-    let (mut build, target) = (harness::cargo(), harness::workspace_root().join("target"));
-    match build.args(["build", "--release", "--target-dir"]).arg(&target).status() {
-        Ok(status) if status.success() => Ok(target.join("release/corelane")),
-        Ok(_) => Err("`cargo build --release` failed".to_owned()),
-        Err(error) => Err(format!("starting cargo: {error}")),
-    }
+    BINARY.get_or_init(harness::release_binary).clone()
 }

@@ -2,20 +2,18 @@
 
 mod acls;
 mod backlog;
-mod balancing;
 mod capacity;
-mod commands;
 mod compaction;
 pub mod counts;
 mod election;
-mod fleet;
+mod events;
 mod goals;
 mod groups;
 mod java;
 mod members;
 mod metadata;
-mod monitoring;
 mod native;
+mod normal;
 mod object_store;
 mod origin;
 mod page;
@@ -26,7 +24,6 @@ mod s3_sink;
 mod scaling;
 mod security;
 mod session;
-mod shards;
 mod share;
 mod soak;
 mod store;
@@ -35,7 +32,6 @@ mod testbed;
 mod tiered;
 mod transactions;
 mod volumes;
-mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,13 +43,10 @@ use loadgen::number;
 
 use self::goals::has_goal;
 use self::java::Java;
-use self::rows::{
-    COUNTS, FLEET_RELEASE, GLOMMIO_3, HEADLINES, Job, Order, QUESTIONS, ROWS, Row, SOAK,
-    backend_jobs, id, release, shard_jobs, shown_jobs, sustained_jobs,
-};
+use self::rows::{HEADLINES, Job, Order, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, id, shown_jobs};
 use self::session::Session;
 use self::store::{Measurement, Store};
-use self::testbed::{Setup, Testbed};
+use self::testbed::Testbed;
 use crate::machine::{machine, memory_bytes, pin_client, reserve_memory_beyond};
 use crate::servers::Target;
 
@@ -65,23 +58,13 @@ const BUILDS: [&str; 4] = ["release", "dist", "pgo", "sim"];
 #[derive(Debug, clap::Parser)]
 pub struct Options {
     /// Run only these rows, `questions` (docs/benchmarks.md), `headlines` (the README's table),
-    /// `goals`, `backends`, `counts`, `sustained`, `shards`, `tiered`, `volumes` or `soak`.
+    /// `goals`, `volumes`, `scaling` or `soak`. The last two run only if they are named.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
     #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
     #[arg(value_parser = ["bare", "corelane", "kafka"])]
     targets: Vec<String>,
-    /// A binary of release 0.1.1, for the rows that compare with it. Without one, that release
-    /// keeps its stored results.
-    #[arg(long, value_name = "FILE")]
-    baseline: Option<PathBuf>,
-    /// The same for release 0.2.0, which the row `fleet-release` compares with.
-    #[arg(long, value_name = "FILE")]
-    fleet_baseline: Option<PathBuf>,
-    /// A binary with the feature `glommio`. Without one, that backend keeps its stored results.
-    #[arg(long, value_name = "FILE")]
-    glommio: Option<PathBuf>,
     /// The name of the build in the results [default: `release`, or a given binary's directory if
     /// that is `release`, `dist`, `pgo` or `sim`].
     #[arg(long, value_name = "NAME")]
@@ -92,9 +75,6 @@ pub struct Options {
     /// Skip what has a successful stored result for this commit, build and machine.
     #[arg(long, conflicts_with = "missing")]
     resume: bool,
-    /// Also run the soak.
-    #[arg(long)]
-    soak: bool,
     /// Length of the soak.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_440))]
     soak_minutes: u32,
@@ -108,7 +88,7 @@ pub struct Options {
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
     /// Measure everything this many times, so that the compared servers alternate, and keep the
-    /// median. From three passes on, the goals are judged by their spread.
+    /// median. A goal is judged only from three passes on, by their range.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     passes: u8,
     /// Run one tiny round of each load, to test the suite.
@@ -129,24 +109,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// The binary that was given for a setup that does not run the usual one.
-    fn binary(&self, setup: &Setup) -> Option<&Path> {
-        match release(setup) {
-            Some(FLEET_RELEASE) => self.fleet_baseline.as_deref(),
-            Some(_) => self.baseline.as_deref(),
-            None => self.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name),
-        }
-    }
-
-    /// The commit of that binary.
-    fn own_commit(&self, setup: &Setup) -> Option<String> {
-        let binary = self.binary(setup)?;
-        Some(release(setup).map_or_else(|| origin::commit(Some(binary)), str::to_owned))
-    }
-
-    /// The name of the build that a setup runs, if it is known. `chosen` is `CORELANE_BIN`.
-    fn build_name(&self, setup: &Setup, chosen: Option<&Path>) -> Option<&str> {
-        let by_path = match self.binary(setup).or(chosen) {
+    /// The name of the build, if it is known. `chosen` is `CORELANE_BIN`.
+    fn build_name(&self, chosen: Option<&Path>) -> Option<&str> {
+        let by_path = match chosen {
             Some(binary) => {
                 BUILDS.into_iter().find(|name| binary.parent().is_some_and(|it| it.ends_with(name)))
             }
@@ -183,19 +148,15 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let store = Store::open(output.join("benchmarks/results"))?;
     let mut jobs = if options.render { Vec::new() } else { plan(options)? };
     let (machine, chosen) = (options.machine(), env::var_os("CORELANE_BIN").map(PathBuf::from));
-    let is_own = |(_, setup): &Job| setup.target == Target::Corelane && !setup.is_old_release;
+    let is_own = |(_, setup): &Job| setup.target == Target::Corelane;
     let binary = jobs.iter().any(is_own).then(crate::servers::corelane_binary).transpose()?;
     let commit = origin::commit(binary.as_deref().or(chosen.as_deref()));
     let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
-    let with_origin = |setup: &Setup, result: Measurement| {
-        let build = options.build_name(setup, chosen.as_deref());
-        let build = build.map(|name| format!("+{name}")).unwrap_or_default();
-        let commit = options.own_commit(setup).unwrap_or_else(|| commit.clone()) + &build;
-        Measurement { machine: machine.clone(), commit, run, ..result }
-    };
-    retain_with_partners(&mut jobs, |(load, setup)| {
-        let stored = store.get(load.name, setup.name).unwrap_or_default();
-        !options.keeps(&stored, &with_origin(setup, Measurement::default()))
+    let build = options.build_name(chosen.as_deref());
+    let commit = commit + &build.map(|name| format!("+{name}")).unwrap_or_default();
+    let origin = Measurement { machine, commit, run, ..Measurement::default() };
+    jobs.retain(|(load, setup)| {
+        !options.keeps(&store.get(load.name, setup.name).unwrap_or_default(), &origin)
     });
     let (jobs, mut passes) = (jobs.repeat(options.passes.into()), Passes::default());
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
@@ -208,7 +169,8 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let result = with_origin(setup, runner.run(*job));
+        let Measurement { machine, commit, .. } = origin.clone();
+        let result = Measurement { machine, commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &passes.median_with(*job, result))?;
@@ -229,18 +191,12 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
 /// The chosen jobs, each once and grouped by setup.
 fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let rows = ROWS.iter().map(|row| (row.name, row.jobs().collect()));
-    let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
-    let counts = COUNTS.map(|(_, job)| job).to_vec();
     let tables = [
         ("questions", shown_jobs(QUESTIONS)),
         ("headlines", shown_jobs(HEADLINES)),
-        ("goals", ROWS.iter().filter(|row| has_goal(row)).flat_map(Row::shown_jobs).collect()),
-        ("backends", backend_jobs().map(|(_, jobs)| jobs).concat()),
-        ("counts", with_baselines(counts)),
-        ("sustained", with_baselines(sustained)),
-        ("shards", shard_jobs()),
-        ("tiered", ROWS.iter().flat_map(Row::jobs).filter(|it| it.1.tiering.is_some()).collect()),
+        ("goals", ROWS.iter().filter(|row| has_goal(row)).flat_map(Row::jobs).collect()),
         ("volumes", ROWS.iter().flat_map(Row::jobs).filter(|it| it.1.has_volumes).collect()),
+        ("scaling", SCALING_JOBS.to_vec()),
         ("soak", vec![SOAK]),
     ];
     let mut groups: Vec<_> = rows.chain(tables).collect();
@@ -249,42 +205,20 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
         return Err(format!("no row is named {unknown:?}; there are {}", names.join(", ")));
     }
     groups.retain(|(name, _)| {
-        let by_default = if *name == "soak" { options.soak } else { options.only.is_empty() };
+        let by_default = options.only.is_empty() && !["scaling", "soak"].contains(name);
         by_default || options.only.iter().any(|only| only == name)
     });
     let mut jobs: Vec<Job> = groups.into_iter().flat_map(|(_, jobs)| jobs).collect();
     let mut seen = BTreeSet::new();
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
-    jobs.retain(|(_, setup)| !setup.is_old_release || options.binary(setup).is_some());
-    jobs.retain(|(_, setup)| setup.name != GLOMMIO_3.name || options.glommio.is_some());
-    // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
-    // program needs Corelane's peaks, and only the soak follows it.
+    // Kafka runs first: other loads need its peaks, and it warms up the client JVM.
     let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
     jobs.sort_by_key(|(load, setup)| {
         let first_use = setups.iter().position(|name| *name == setup.name);
-        let (is_soak, is_bare) = (load.name == SOAK.0.name, setup.target == Target::Bare);
-        (setup.target != Target::Kafka, is_soak, is_bare, first_use, load.order)
+        (setup.target != Target::Kafka, first_use, load.order)
     });
     Ok(jobs)
-}
-
-/// A row must not be compared with the baseline of an earlier run.
-fn with_baselines(mut jobs: Vec<Job>) -> Vec<Job> {
-    let is_listed = |row: &&Row| jobs.iter().any(|job| id(job) == id(&row.subject));
-    jobs.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
-    jobs
-}
-
-/// Keeps the pending jobs, and those that a row must measure in one run with a pending job.
-fn retain_with_partners(jobs: &mut Vec<Job>, is_pending: impl Fn(&Job) -> bool) {
-    let mut kept = BTreeSet::from_iter(jobs.iter().filter(|job| is_pending(job)).map(id));
-    for row in ROWS.iter().filter(|row| row.needs_one_run) {
-        if row.compared().any(|job| kept.contains(&id(&job))) {
-            kept.extend(row.compared().map(|job| id(&job)));
-        }
-    }
-    jobs.retain(|job| kept.contains(&id(job)));
 }
 
 /// The results of this run, by job.
@@ -336,9 +270,8 @@ impl Runner<'_> {
 
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
         let running = self.testbed.take().filter(|testbed| testbed.setup.name == setup.name);
-        let binary = self.options.binary(&setup);
         let testbed =
-            running.map_or_else(|| Testbed::start(setup, &self.options.directory, binary), Ok)?;
+            running.map_or_else(|| Testbed::start(setup, &self.options.directory, None), Ok)?;
         let testbed = self.testbed.insert(testbed);
         if setup.pinned && !pin_client() {
             return Err("a pinned setup needs two cores".to_owned());
@@ -376,33 +309,17 @@ mod tests {
     }
 
     #[test]
-    fn the_old_release_and_glommio_run_only_if_their_binaries_are_given() {
-        assert_eq!(planned("suite --only backends").unwrap().len(), 6);
-        assert_eq!(planned("suite --only backends --glommio x").unwrap().len(), 9);
-        let old = ("count-commit", "old-counted");
-        assert!(!planned("suite --only counts").unwrap().contains(&old));
-        assert!(planned("suite --only counts --baseline x").unwrap().contains(&old));
-    }
-
-    #[test]
-    fn each_old_release_runs_its_own_binary() {
-        let line = "suite --only fleet-release,rf3-wide --baseline a --fleet-baseline b";
-        let options = Options::parse_from(line.split(' '));
-        let jobs = plan(&options).unwrap();
-        let old = jobs.iter().filter_map(|(_, it)| release(it).zip(options.binary(it)?.to_str()));
-        assert_eq!(Vec::from_iter(old), [("486841b", "a"), ("80138bd9", "b")]);
-        let without = planned("suite --only fleet-release --baseline a").unwrap();
-        assert_eq!(without, [("fleet", "corelane-3")]);
-    }
-
-    #[test]
     fn a_row_brings_its_baseline_and_prerequisite() {
-        let expected =
-            [("rf3-peak", "kafka-3"), ("rf3-latency", "kafka-3"), ("rf3-latency", "corelane-3")];
-        assert_eq!(planned("suite --only rf3-latency").unwrap(), expected);
-        assert_eq!(planned("suite --only rf3-latency --targets corelane").unwrap(), expected[2..]);
-        let loads = planned("suite --only catch-up").unwrap().into_iter().map(|(load, _)| load);
-        let expected = ["sustained-peak", "sustained-latency", "catch-up", "catch-up"];
+        let expected = [
+            ("sustained-peak", "kafka-retention"),
+            ("sustained-latency", "kafka-retention"),
+            ("sustained-latency", "corelane-retention"),
+        ];
+        let line = "suite --only sustained-latency";
+        assert_eq!(planned(line).unwrap(), expected);
+        assert_eq!(planned(&format!("{line} --targets corelane")).unwrap(), expected[2..]);
+        let loads = planned("suite --only cold-replay").unwrap().into_iter().map(|(load, _)| load);
+        let expected = ["sustained-peak", "sustained-latency", "cold-replay"];
         assert_eq!(Vec::from_iter(loads), expected);
         assert!(planned("suite --only rf3").unwrap_err().contains("there are sustained-peak, "));
     }
@@ -410,7 +327,7 @@ mod tests {
     #[test]
     fn the_headlines_and_the_questions_run_only_what_they_show_or_need() {
         let headlines = planned("suite --only headlines").unwrap();
-        let loads = ["sustained-peak", "sustained-latency", "rf3-bulk", "leader-killed", "memory"];
+        let loads = ["sustained-peak", "sustained-latency", "leader-killed"];
         assert_eq!(Vec::from_iter(headlines.iter().map(|(load, _)| *load)), loads.repeat(2));
         let questions = planned("suite --only questions").unwrap();
         assert!(headlines.iter().all(|job| questions.contains(job)));
@@ -418,15 +335,15 @@ mod tests {
         let sustained = questions.iter().filter(|(_, setup)| *setup == "corelane-retention");
         assert_eq!(
             Vec::from_iter(sustained.map(|(load, _)| *load)).join(" "),
-            "sustained-peak sustained-latency cold-replay catch-up wide-peak wide-tail"
+            "sustained-peak sustained-latency cold-replay"
         );
     }
 
     #[test]
-    fn one_run_without_further_binaries_measures_every_goal() {
+    fn one_run_measures_every_goal() {
         let jobs = planned("suite --only goals").unwrap();
         for goal in goals::GOALS {
-            let mut needed = Row::by_name(goal.row).shown_jobs();
+            let mut needed = Row::by_name(goal.row).jobs();
             assert!(needed.all(|job| jobs.contains(&id(&job))), "{}", goal.row);
         }
         assert!(jobs.iter().all(|(load, _)| *load != "acls"));
@@ -439,10 +356,9 @@ mod tests {
             ("suite", Some("target/pgo/corelane"), Some("pgo")),
             ("suite", Some("/usr/bin/corelane"), None),
             ("suite --build quick", Some("target/sim/corelane"), Some("quick")),
-            ("suite --glommio other/sim/corelane", None, Some("sim")),
         ] {
             let options = Options::parse_from(line.split(' '));
-            assert_eq!(options.build_name(&GLOMMIO_3, chosen.map(Path::new)), expected, "{line}");
+            assert_eq!(options.build_name(chosen.map(Path::new)), expected, "{line}");
         }
     }
 
@@ -481,29 +397,6 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_run_repeats_both_halves_of_a_row_that_needs_one_run() {
-        let options = Options::parse_from(["suite", "--only", "bare-bulk,bare-lz4,scrapes"]);
-        let (mut jobs, bare) = (plan(&options).unwrap(), ("rf3-bulk", "bare-3"));
-        retain_with_partners(&mut jobs, |job| id(job) == bare || job.0.name == "scrapes");
-        let expected = [("rf3-bulk", "corelane-beside-bare"), ("scrapes", "corelane-admin"), bare];
-        assert_eq!(Vec::from_iter(jobs.iter().map(id)), expected);
-    }
-
-    #[test]
-    fn the_glommio_binary_is_asked_for_its_own_commit() {
-        let options = Options::parse_from(["suite", "--glommio", "true"]);
-        assert_eq!(options.own_commit(&GLOMMIO_3).as_deref(), Some("unknown"));
-        assert_eq!(options.own_commit(&SOAK.1), None);
-    }
-
-    #[test]
-    fn the_minimal_program_runs_after_the_peak_that_sets_its_rate() {
-        let jobs = planned("suite --only synced,wide-tail").unwrap();
-        let position = |job| jobs.iter().position(|it| *it == job).unwrap();
-        assert!(position(("wide-peak", "corelane-retention")) < position(("wide-tail", "bare")));
-    }
-
-    #[test]
     fn the_median_of_the_passes_is_kept_unless_one_has_failed() {
         let mut passes = Passes::default();
         let mut add =
@@ -517,6 +410,7 @@ mod tests {
         let jobs = planned("suite").unwrap();
         let setups: BTreeSet<_> = jobs.iter().map(|(_, setup)| setup).collect();
         assert_eq!(jobs.chunk_by(|left, right| left.1 == right.1).count(), setups.len());
-        assert_eq!(planned("suite --soak").unwrap(), [&jobs[..], &[id(&SOAK)]].concat());
+        assert!(!jobs.contains(&id(&SOAK)));
+        assert_eq!(planned("suite --only soak").unwrap(), [id(&SOAK)]);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use loadgen::{Rate, Step, Workload, number, run_step};
 
-use super::fleet;
+use super::normal;
 use super::scaling::Line;
 use super::session::Session;
 use super::store::Measurement;
@@ -39,10 +39,10 @@ const KAFKA_WARMUP_RATE: u64 = 2_000;
 
 /// The capacity in records per second.
 pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (load, mut still_warming) = (fleet::prepare_normal_case(session)?, false);
+    let (load, mut still_warming) = (normal::prepare(session)?, false);
     let mut warmup = WARMUP_SECONDS;
     if session.testbed.setup.target == Target::Kafka {
-        still_warming = fleet::warm_up(session, load.clone(), KAFKA_WARMUP_RATE)?.still_warming;
+        still_warming = normal::warm_up(session, load.clone(), KAFKA_WARMUP_RATE)?.still_warming;
         warmup = KAFKA_WARMUP_SECONDS;
         let mut processes = session.testbed.nodes.iter().flat_map(|node| &node.process);
         processes.try_for_each(|process| move_to_server_core(process.pid()))?;
@@ -55,7 +55,7 @@ pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
     let mut table = Vec::new();
     for &rate in &RATES[..session.count(RATES.len() as u64) as usize] {
         let (cluster, stop) = (&mut session.testbed.cluster, &AtomicBool::new(false));
-        let (topic, interval) = (fleet::NORMAL_TOPIC, Duration::from_secs_f64(interval));
+        let (topic, interval) = (normal::TOPIC, Duration::from_secs_f64(interval));
         let step = run_step(cluster, topic, &load, Rate(Some(rate)), interval, stop, &mut |_| ())?;
         let line = line_of(rate, &step)?;
         let p99 = line[TYPICAL_P99];

@@ -37,7 +37,6 @@ pub(super) const COUNTED: Setup = Setup {
     tiering: None,
     counted_nodes: ROLES.len(),
     simulates_caches: false,
-    is_old_release: false,
 };
 const WIDE: Setup = Setup {
     name: "corelane-counted-wide",
@@ -98,11 +97,10 @@ const NO_HEALTH_CHECKS: (&str, &str) = ("corelane.demotion.mode", "off");
 const LONG_POLL: (&str, &str) = ("replica.fetch.wait.max.ms", "5000");
 /// The roles of the first nodes, which run under Callgrind.
 const ROLES: [&str; 2] = ["leader", "follower"];
-pub(super) const HEADING: &str =
-    "| Request | Node | Instructions | Allocations | System calls | Wakeups |";
+const HEADING: &str = "| Request | Node | Instructions | Allocations | System calls | Wakeups |";
 const WIDE_HEADING: &str =
     "| Partition of a request | Node | Instructions | Allocations | System calls | Cache misses |";
-pub(super) const RULE: &str = "|---|---|--:|--:|--:|--:|";
+const RULE: &str = "|---|---|--:|--:|--:|--:|";
 const MEASURES: [&str; 4] = ["instructions", "allocations", "syscalls", "wakeups"];
 const WIDE_MEASURES: [&str; 4] = [MEASURES[0], MEASURES[1], MEASURES[2], "misses"];
 const REQUESTS: u64 = 1_000;
@@ -203,7 +201,7 @@ pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Mea
 }
 
 /// The cells under [`HEADING`], but the first, for each node that takes part in the request.
-pub(super) fn role_cells(request: Request, counts: &Counts) -> Vec<String> {
+fn role_cells(request: Request, counts: &Counts) -> Vec<String> {
     let line = |role| {
         let cells =
             measures(request).map(|it| number(counts.get(&format!("{role} {it}")).copied()));

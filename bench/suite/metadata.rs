@@ -1,9 +1,10 @@
-//! Many topics, and the metadata of many partitions.
+//! The metadata of many partitions.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::Uuid;
 use client::{Client, succeeded};
+use loadgen::number;
 use protocol::api_versions_response::SupportedFeatureKey;
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{
@@ -21,12 +22,7 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "3600000"),
     ("metadata.log.max.record.bytes.between.snapshots", "1000000"),
 ];
-/// The column of the median time to create one more topic.
-pub(super) const CREATION: &str = "creation, ms";
-/// The column of the node's resident set after the restart.
-pub(super) const MEMORY: &str = "memory, MB";
 
-const TOPICS_PER_REQUEST: usize = 100;
 const LARGE_TOPICS: u64 = 50;
 const PARTITIONS_PER_TOPIC: i32 = 2_000;
 /// The first half of these sequential creations is the warm-up.
@@ -35,17 +31,6 @@ const CREATIONS: u64 = 400;
 const EMPTY_BROKER: i32 = 99;
 /// DescribeCluster's endpoint type for controllers (KIP-919).
 const CONTROLLERS: i8 = 2;
-
-/// Milliseconds to create 10,000 topics, after 1,000 as a warm-up.
-pub(super) fn create_topics(session: &mut Session<'_>) -> Result<Measurement, String> {
-    session.testbed.delete_loaded_topic()?;
-    let mut client = Client::connect(session.testbed.nodes[0].address)?;
-    create_many(&mut client, "warm", session.count(1_000) as usize)?;
-    // The broker has opened the earlier logs once it serves this one.
-    session.testbed.create_topic("warmed", 1, &[])?;
-    let elapsed = create_many(&mut client, "created", session.count(10_000) as usize)?;
-    Ok(Measurement::of(elapsed.as_secs_f64() * 1e3))
-}
 
 /// Milliseconds from the start of a node with the metadata of 100,000 partitions until it has
 /// created a topic.
@@ -71,19 +56,9 @@ pub(super) fn restart(session: &mut Session<'_>) -> Result<Measurement, String> 
     retry(|| Ok(Client::connect(address)?.create_topic_on(EMPTY_BROKER, "after", 1)?))?;
     let restart_ms = started.elapsed().as_secs_f64() * 1e3;
     let memory = resident_megabytes(&session.testbed.nodes)?;
-    let columns = [(CREATION, creation_ms.unwrap_or_default()), (MEMORY, memory)];
-    let table = vec![columns.map(|(name, value)| (name.to_owned(), value)).into()];
-    Ok(Measurement { table, ..Measurement::of(restart_ms) })
-}
-
-/// Creates about `count` topics of one partition, one request after the other.
-fn create_many(client: &mut Client, name: &str, count: usize) -> Result<Duration, String> {
-    let started = Instant::now();
-    for request in 0..count.div_ceil(TOPICS_PER_REQUEST) {
-        let names = (0..TOPICS_PER_REQUEST).map(|topic| format!("{name}-{request}-{topic}"));
-        client.create_topics(&names.collect::<Vec<_>>(), 1, &[])?;
-    }
-    Ok(started.elapsed())
+    let [creation, memory] = [creation_ms, Some(memory)].map(number);
+    let note = format!("{creation} ms to create a topic, {memory} MB after the restart");
+    Ok(Measurement { note, ..Measurement::of(restart_ms) })
 }
 
 /// Registers and unfences [`EMPTY_BROKER`] with the active controller.

@@ -1,6 +1,5 @@
 //! Loads from the project's own clients.
 
-use std::thread;
 use std::time::Duration;
 
 use client::Client;
@@ -10,7 +9,7 @@ use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::load::{Load, Outcome};
-use crate::prebuilt::{KEYED, ProduceLoad, SATURATING};
+use crate::prebuilt::{KEYED, ProduceLoad};
 use crate::statistics::median;
 use crate::work::Produce;
 
@@ -18,23 +17,16 @@ const ROUND_SECONDS: f64 = 2.0;
 /// The column of the produce p99.
 pub(super) const P99: &str = "p99";
 
-/// `corelane bench` on 12 partitions: MB/s at full speed, or the end-to-end p99 at a given MB/s.
-pub(super) fn replicated(
-    session: &mut Session<'_>,
-    megabytes_per_second: Option<f64>,
-) -> Result<Measurement, String> {
+/// Runs `corelane bench` on 12 partitions at full speed, until the server is warm.
+pub(super) fn warm_up(session: &mut Session<'_>) -> Result<Measurement, String> {
     let duration = session.seconds(ROUND_SECONDS);
     let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 5, ..Default::default() };
-    let records = |megabytes: f64| (megabytes * 1e6 / f64::from(load.record_size)).ceil() as u64;
-    let rate = Rate(megabytes_per_second.map(records));
     session.rounds(|Session { testbed, .. }| {
         let topic = testbed.topic(12)?;
         let before = testbed.cpu_seconds()?;
-        let step = testbed.step(&topic.name, &load, rate)?;
+        let step = testbed.step(&topic.name, &load, Rate(None))?;
         let cost = (testbed.cpu_seconds()? - before) / step.acknowledged as f64;
-        let latency = step.end_to_end.ok_or("nothing was consumed")?;
-        let value = rate.0.map_or(step.megabytes_per_second, |_| latency.p99_ms);
-        Ok(Round { value, cost, note: note(step.megabytes_per_second, latency.p50_ms) })
+        Ok(Round { value: step.megabytes_per_second, cost, note: "warm-up, MB/s".to_owned() })
     })
 }
 
@@ -65,45 +57,6 @@ pub(super) fn paced(session: &mut Session<'_>) -> Result<Measurement, String> {
     Ok(Measurement { table, ..measured })
 }
 
-/// Prebuilt 16 KB batches to one node: MB/s at full speed, or the produce p99 at a given MB/s.
-pub(super) fn single(
-    session: &mut Session<'_>,
-    megabytes_per_second: Option<f64>,
-) -> Result<Measurement, String> {
-    let spec =
-        ProduceLoad { bytes_per_second: megabytes_per_second.map(|it| it * 1e6), ..SATURATING };
-    let seconds = session.seconds(ROUND_SECONDS);
-    session.rounds(|session| {
-        let (outcome, cost) = produce(session.testbed, &spec, seconds)?;
-        let [p50, p99] = [50.0, 99.0].map(|percent| outcome.latencies.percentile_ms(percent));
-        let value = megabytes_per_second.map_or(outcome.megabytes_per_second(), |_| p99);
-        Ok(Round { value, cost, note: note(outcome.megabytes_per_second(), p50) })
-    })
-}
-
-/// The produce p99 in milliseconds while `disturb` runs on another thread. It gets the length of
-/// the round, and returns a note on what it did.
-pub(super) fn p99_beside(
-    session: &mut Session<'_>,
-    disturb: impl Fn(Duration) -> Result<String, String> + Sync,
-) -> Result<Measurement, String> {
-    let (duration, warmup) = (session.seconds(3.0), 0.3);
-    let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
-    session.rounds(|Session { testbed, .. }| {
-        let (topic, before) = (testbed.topic(6)?.name, testbed.cpu_seconds()?);
-        let (step, note) = thread::scope(|scope| {
-            let other = scope.spawn(|| disturb(Duration::from_secs_f64(duration + warmup)));
-            (
-                testbed.step(&topic, &load, Rate(Some(2_000))),
-                other.join().expect("a load thread panicked"),
-            )
-        });
-        let (note, latency) = (note?, step?.produce.ok_or("nothing was acknowledged")?);
-        let note = format!("{note}, p50 {} ms", significant(latency.p50_ms));
-        Ok(Round { value: latency.p99_ms, cost: testbed.cpu_seconds()? - before, note })
-    })
-}
-
 /// Requests per CPU second with 500 keyed producers.
 pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
     let seconds = session.seconds(ROUND_SECONDS);
@@ -111,6 +64,17 @@ pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
         let (outcome, cost) = produce(session.testbed, &KEYED, seconds)?;
         let note = format!("{} requests/s", significant(outcome.requests_per_second()));
         Ok(Round { value: 1.0 / cost, cost, note })
+    })
+}
+
+/// Server CPU in microseconds for a request with a record for each of 64 partitions.
+pub(super) fn wide(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let spec = ProduceLoad { partitions: 64, connections: 64, ..KEYED };
+    let seconds = session.seconds(ROUND_SECONDS);
+    session.rounds(|session| {
+        let (outcome, cost) = produce(session.testbed, &spec, seconds)?;
+        let note = format!("{} requests/s", significant(outcome.requests_per_second()));
+        Ok(Round { value: cost * 1e6, cost, note })
     })
 }
 
@@ -130,8 +94,4 @@ pub(super) fn produce(
     let outcome = load.run(plan)?;
     let cost = (testbed.cpu_seconds()? - before) / outcome.requests as f64;
     Ok((outcome, cost))
-}
-
-fn note(megabytes_per_second: f64, p50_ms: f64) -> String {
-    format!("{} MB/s, p50 {} ms", significant(megabytes_per_second), significant(p50_ms))
 }

@@ -28,14 +28,11 @@ const PLUGIN_CACHE: &[(&str, &str)] = &[
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Backend {
     Directory,
-    /// Corelane only.
-    S3,
     /// S3 that stores nothing. A real server's hashing and copying would take the nodes' CPU.
     S3Sink,
 }
 
 pub(super) struct ObjectStore {
-    pub(super) server: Option<S3Server>,
     sink_port: Option<u16>,
     pub(super) bucket: Bucket,
 }
@@ -43,23 +40,20 @@ pub(super) struct ObjectStore {
 impl ObjectStore {
     pub(super) fn start(backend: Backend) -> Result<Self, String> {
         let bucket = Bucket::create(Path::new(MEMORY))?;
-        // The server and its proxy inherit the priority of this one thread.
+        // The server inherits the priority of this one thread.
         let serve = || {
             rustix::process::nice(LOWEST_PRIORITY).map_err(|error| format!("nice: {error}"))?;
-            let server = (backend == Backend::S3).then(|| S3Server::start(&bucket)).transpose()?;
             let sink_port = (backend == Backend::S3Sink).then(s3_sink::start).transpose();
-            sink_port.map(|port| (server, port)).map_err(|error| format!("listening: {error}"))
+            sink_port.map_err(|error| format!("listening: {error}"))
         };
-        let (server, sink_port) =
-            thread::scope(|it| it.spawn(serve).join().expect("it does not panic"))?;
-        Ok(Self { server, sink_port, bucket })
+        let sink_port = thread::scope(|it| it.spawn(serve).join().expect("it does not panic"))?;
+        Ok(Self { sink_port, bucket })
     }
 
     pub(super) fn settings(&self, target: Target) -> Result<Properties, String> {
-        let store = match (&self.server, self.sink_port) {
-            (Some(server), _) => server.settings(),
-            (None, Some(port)) => S3Server::settings_for(&format!("http://127.0.0.1:{port}")),
-            (None, None) => self.bucket.settings(),
+        let store = match self.sink_port {
+            Some(port) => S3Server::settings_for(&format!("http://127.0.0.1:{port}")),
+            None => self.bucket.settings(),
         };
         Ok(match target {
             Target::Kafka => store.with(&kafka::tiering_plugin()?.pairs()).with(PLUGIN_CACHE),

@@ -4,23 +4,16 @@ mod goals;
 mod plot;
 mod table;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use harness::workspace_root;
-use loadgen::number;
 
 pub(super) use self::goals::goal_table;
 use self::table::{Table, stored};
 use super::goals::has_goal;
-use super::rows::{
-    CAPACITY_JOBS, COUNTS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, backend_jobs,
-    id, shard_jobs, sustained_jobs,
-};
+use super::rows::{CAPACITY_JOBS, HEADLINES, Job, QUESTIONS, ROWS, Row, SCALING_JOBS};
 use super::store::Store;
-use super::{counts, scaling, shards};
-use crate::sustained::Figures;
 
 /// The README has its table between two of these lines.
 const README_MARK: &str = "<!-- benchmark summary -->\n";
@@ -51,19 +44,9 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
         include_str!("page/benchmarks.md.in").replace("{questions}\n", &question_table(store));
     let goals = include_str!("page/goals.md.in").replace("{goals}\n", &goal_table(store));
     let details = include_str!("page/benchmarking.md.in")
-        .replace("{results}\n", &result_table(store, &further_rows()))
-        .replace("{sustained}\n", &sustained_table(store))
-        .replace("{backends}\n", &backend_table(store))
-        .replace("{counts}\n", &count_table(store))
-        .replace("{shards}\n", &shard_table(store))
-        .replace("{scaling}\n", &scaling_table(store))
-        .replace("{soak}\n", &soak_table(store));
+        .replace("{results}\n", &result_table(store, &further_rows()));
     let curve = |job: Job| (job.1.target.name(), stored(store, job).unwrap_or_default().table);
     let mut pages = vec![
-        (
-            output.join("benchmarks/scaling.svg"),
-            plot::render(&plot::SCALING, &SCALING_JOBS.map(curve)),
-        ),
         (
             output.join("benchmarks/capacity.svg"),
             plot::render(&plot::CAPACITY, &CAPACITY_JOBS.map(curve)),
@@ -72,6 +55,10 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
         (output.join("contributing/goals.md"), goals),
         (output.join("contributing/benchmarking.md"), details),
     ];
+    if SCALING_JOBS.iter().any(|job| stored(store, *job).is_some()) {
+        let plot = plot::render(&plot::SCALING, &SCALING_JOBS.map(curve));
+        pages.push((output.join("benchmarks/scaling.svg"), plot));
+    }
     if output == workspace_root().join("docs") {
         let path = workspace_root().join("README.md");
         let text = fs::read_to_string(&path).map_err(|error| format!("README.md: {error}"))?;
@@ -81,14 +68,10 @@ fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String>
     Ok(pages)
 }
 
-/// The rows that no other table shows, except for the comparisons with old releases.
+/// The rows that no other table shows.
 fn further_rows() -> Vec<Row> {
-    let mut detailed = backend_jobs().map(|(_, jobs)| jobs).concat();
-    detailed.extend(COUNTS.map(|(_, job)| job));
     let mut rows = ROWS.to_vec();
     rows.retain(|row| !has_goal(row) && QUESTIONS.iter().all(|(_, name)| *name != row.name));
-    rows.retain(|row| detailed.iter().all(|job| id(job) != id(&row.subject)));
-    rows.retain(|row| row.compared().all(|(_, setup)| !setup.is_old_release));
     rows
 }
 
@@ -119,85 +102,6 @@ fn question_table(store: &Store) -> String {
     table.finish()
 }
 
-fn sustained_table(store: &Store) -> String {
-    let (columns, rule) = (Figures::COLUMNS.join(" | "), "--:|".repeat(Figures::COLUMNS.len()));
-    let heading = format!("| Load | Server | {columns} |\n|---|---|{rule}");
-    let mut table = Table::new(store, &heading, sustained_jobs().into_iter().map(|(_, job)| job));
-    for (title, job) in sustained_jobs() {
-        let (server, figures) = (table.marked(job.1.target.name(), job), figures(store, job));
-        let cells = Figures::COLUMNS.map(|name| number(figures.get(name).copied()));
-        table.push(&[title, &server, &cells.join(" | ")]);
-    }
-    table.finish()
-}
-
-fn backend_table(store: &Store) -> String {
-    let heading = "| Load | io_uring | epoll | glommio |\n|---|--:|--:|--:|";
-    let mut table = Table::new(store, heading, backend_jobs().into_iter().flat_map(|it| it.1));
-    for (title, jobs) in backend_jobs() {
-        let cells = jobs.map(|job| table.cell(job)).join(" | ");
-        table.push(&[title, &cells]);
-    }
-    table.finish()
-}
-
-fn count_table(store: &Store) -> String {
-    let heading = format!("{}\n{}", counts::HEADING, counts::RULE);
-    let mut table = Table::new(store, &heading, COUNTS.map(|(_, job)| job));
-    for (request, job) in COUNTS {
-        let name = table.marked(&request.to_string(), job);
-        for cells in counts::role_cells(request, &figures(store, job)) {
-            table.push(&[&name, &cells]);
-        }
-    }
-    table.finish()
-}
-
-fn shard_table(store: &Store) -> String {
-    let (columns, rule) = (shards::COLUMNS.join(" | "), "--:|".repeat(shards::COLUMNS.len()));
-    let heading = format!("| Load | Shards | {columns} |\n|---|--:|{rule}");
-    let mut table = Table::new(store, &heading, shard_jobs());
-    for job @ (load, setup) in shard_jobs() {
-        let (name, figures) = (table.marked(load.name, job), figures(store, job));
-        let cells = shards::COLUMNS.map(|column| match figures.get(column) {
-            Some(count) if count.fract() == 0.0 && *count < 100.0 => count.to_string(),
-            value => number(value.copied()),
-        });
-        table.push(&[&name, setup.settings[0].1, &cells.join(" | ")]);
-    }
-    table.finish()
-}
-
-fn scaling_table(store: &Store) -> String {
-    let counts = [scaling::CORES, scaling::CLIENT_CORES];
-    let figures = [scaling::PEAK, scaling::P99, scaling::NODE_BUSY, scaling::CLIENT_BUSY];
-    let columns = [&counts[..], &figures].concat();
-    let rule = "--:|".repeat(columns.len());
-    let heading = format!("| Server | {} |\n|---|{rule}", columns.join(" | "));
-    let mut table = Table::new(store, &heading, SCALING_JOBS);
-    for job in SCALING_JOBS {
-        let server = table.marked(job.1.target.name(), job);
-        for line in stored(store, job).unwrap_or_default().table {
-            let counts = counts.map(|it| line.get(it).map(f64::to_string).unwrap_or_default());
-            let figures = figures.map(|it| number(line.get(it).copied()));
-            table.push(&[&server, &counts.join(" | "), &figures.join(" | ")]);
-        }
-    }
-    table.finish()
-}
-
-fn soak_table(store: &Store) -> String {
-    let mut table = Table::new(store, "| Memory at the end | Outcome |\n|--:|---|", [SOAK]);
-    let (memory, result) = (table.cell(SOAK), stored(store, SOAK).unwrap_or_default());
-    table.push(&[&memory, &result.note]);
-    table.finish()
-}
-
-/// The only line of a result's detail table, by column. It is empty if there is no result.
-fn figures(store: &Store, job: Job) -> BTreeMap<String, f64> {
-    stored(store, job).and_then(|mut result| result.table.pop()).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -208,15 +112,27 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path().to_owned()).unwrap();
         let result = Measurement { commit: "a+pgo".to_owned(), ..Measurement::of(20.0) };
-        store.put("memory", "corelane-1", &result).unwrap();
+        store.put("leader-killed", "corelane-3", &result).unwrap();
         let stale = format!("before\n{README_MARK}stale\n{README_MARK}after\n");
         let readme = with_headlines(&stale, &store).unwrap();
         assert!(readme.starts_with("before\n") && readme.ends_with("after\n"), "{readme}");
-        assert!(readme.contains("| 20.0 MB | not measured |\n"), "{readme}");
+        assert!(readme.contains("| 20.0 ms | not measured |\n"), "{readme}");
         assert!(readme.contains("with the profile-guided build"), "{readme}");
         assert!(!readme.contains("stale"), "{readme}");
         assert_eq!(with_headlines(&readme, &store), Some(readme));
         assert_eq!(with_headlines("no marks", &store), None);
+    }
+
+    #[test]
+    fn every_stored_result_belongs_to_one_of_at_most_forty_rows() {
+        assert!(ROWS.len() <= 40, "each release must measure every row: delete one first");
+        let jobs = ROWS.iter().flat_map(Row::jobs);
+        let files =
+            Vec::from_iter(jobs.map(|(load, setup)| format!("{}.{}.json", load.name, setup.name)));
+        for entry in fs::read_dir(workspace_root().join("docs/benchmarks/results")).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            assert!(files.contains(&name), "no row shows {name}");
+        }
     }
 
     #[test]
@@ -227,7 +143,7 @@ mod tests {
             publish(&docs, &store).unwrap();
         }
         let pages = pages(&docs, &store).unwrap();
-        assert_eq!(pages.len(), 6);
+        assert_eq!(pages.len(), 5);
         for (path, text) in pages {
             assert!(
                 fs::read_to_string(&path).is_ok_and(|stored| stored == text),

@@ -12,10 +12,8 @@ use crate::servers::Target;
 use crate::statistics::median;
 use crate::tools::{ProducerSummary, read_producer};
 
-const IDLE_PARTITIONS: u64 = 3_000;
 /// A slow server gets fewer records.
 const ROUND_SECONDS_MAX: f64 = 4.0;
-const SETTLING_TIME: Duration = Duration::from_secs(8);
 const KILL_AFTER: Duration = Duration::from_millis(1_500);
 
 /// One run of the tool. The producer has its defaults but for `properties`.
@@ -51,25 +49,6 @@ pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, 
         let note = format!("{} records/s", significant(summary.records_per_second));
         Ok(Round { value: cost, cost, note })
     })
-}
-
-/// The same for a topic so large that its creation leaves work in the background.
-pub(super) fn cpu_once_settled(
-    session: &mut Session<'_>,
-    perf: Perf,
-) -> Result<Measurement, String> {
-    session.testbed.topic(perf.partitions)?;
-    thread::sleep(SETTLING_TIME);
-    cpu(session, perf)
-}
-
-pub(super) fn cpu_beside_idle(
-    session: &mut Session<'_>,
-    perf: Perf,
-) -> Result<Measurement, String> {
-    let partitions = session.count(IDLE_PARTITIONS) as i32;
-    session.testbed.create_topic("idle", partitions, &[])?;
-    cpu(session, perf)
 }
 
 /// The produce p99 in milliseconds, on a topic of its own with these settings.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use loadgen::{Interval, Rate, Workload};
 
 use super::native;
-use super::perf::Perf;
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::Testbed;
@@ -14,44 +13,19 @@ use crate::disk::{self, Mode};
 use crate::servers::Target;
 use crate::sustained::{Figures, REPLICAS, Retention};
 
+const PARTITIONS: i32 = 12;
 /// A run at full speed fails if it takes longer.
 const PEAK_SECONDS_MAX: f64 = 3_600.0;
 
 /// MB/s at full speed.
-pub(super) fn peak(session: &mut Session<'_>, partitions: i32) -> Result<Measurement, String> {
-    let figures = run(session, partitions, None)?;
+pub(super) fn peak(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let figures = run(session, None)?;
     Ok(measurement(Some(figures.megabytes_per_second), &figures))
 }
 
 /// The end-to-end p99 in milliseconds at `rate` MB/s.
 pub(super) fn p99(session: &mut Session<'_>, rate: f64) -> Result<Measurement, String> {
-    let figures = run(session, 12, Some(rate))?;
-    Ok(measurement(figures.p99_ms, &figures))
-}
-
-/// The end-to-end p99 at `rate` MB/s, as a multiple of that of a typical second.
-pub(super) fn tail(
-    session: &mut Session<'_>,
-    partitions: i32,
-    rate: f64,
-) -> Result<Measurement, String> {
-    let figures = run(session, partitions, Some(rate))?;
-    let ratio = figures.p99_ms.zip(figures.typical_p99_ms).map(|(run, typical)| run / typical);
-    Ok(measurement(ratio, &figures))
-}
-
-/// The minimal program's p99 in milliseconds, if it syncs each record of a paced load.
-pub(super) fn synced(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
-    let batch_bytes = u64::from(perf.record_bytes);
-    let figures = disk::run(&disk::Options {
-        mode: Mode::Synced,
-        batch_bytes,
-        rate: Some(batch_bytes * perf.throughput as u64),
-        bytes: Some(batch_bytes * session.count(perf.records) * REPLICAS),
-        prefill: false,
-        ..minimal(session, perf.partitions, None)
-    })?;
-    (session.print)(&format!("    {figures}"));
+    let figures = run(session, Some(rate))?;
     Ok(measurement(figures.p99_ms, &figures))
 }
 
@@ -61,15 +35,11 @@ pub(super) fn measurement(value: Option<f64>, figures: &Figures) -> Measurement 
 }
 
 /// Loads the sustained topic at `rate` MB/s, or at full speed.
-pub(super) fn run(
-    session: &mut Session<'_>,
-    partitions: i32,
-    rate: Option<f64>,
-) -> Result<Figures, String> {
+pub(super) fn run(session: &mut Session<'_>, rate: Option<f64>) -> Result<Figures, String> {
     let figures = match session.testbed.setup.target {
-        Target::Bare => disk::run(&minimal(session, partitions, rate))?,
+        Target::Bare => disk::run(&minimal(session, rate))?,
         Target::Corelane | Target::Kafka => {
-            let topic = prepare(session, partitions)?;
+            let topic = prepare(session)?;
             load(session, &topic, rate)?
         }
     };
@@ -78,11 +48,11 @@ pub(super) fn run(
 }
 
 /// The minimal program with the writes of such a load.
-fn minimal(session: &Session<'_>, partitions: i32, rate: Option<f64>) -> disk::Options {
+fn minimal(session: &Session<'_>, rate: Option<f64>) -> disk::Options {
     disk::Options {
         directory: session.testbed.nodes[0].data(),
         mode: Mode::Paced,
-        partitions: partitions as u64,
+        partitions: PARTITIONS as u64,
         batch_bytes: 16_000,
         rate: rate.map(|megabytes| (megabytes * 1e6).ceil() as u64),
         bytes: Some(Retention::fill_bytes(session.memory_bytes)),
@@ -90,20 +60,20 @@ fn minimal(session: &Session<'_>, partitions: i32, rate: Option<f64>) -> disk::O
     }
 }
 
-/// The topic of the previous run if it fits, or else a new one that is filled first.
-pub(super) fn prepare(session: &mut Session<'_>, partitions: i32) -> Result<String, String> {
-    let name = format!("sustained{partitions}");
+/// The topic of the previous run, or else a new one that is filled first.
+pub(super) fn prepare(session: &mut Session<'_>) -> Result<String, String> {
+    let name = "sustained".to_owned();
     if session.testbed.loaded_topic() == Some(&name) {
         return Ok(name);
     }
     if session.testbed.setup.target == Target::Kafka {
-        session.testbed.is_still_warming = native::replicated(session, None)?.still_warming;
+        session.testbed.is_still_warming = native::warm_up(session)?.still_warming;
     }
     let fill_bytes = Retention::fill_bytes(session.memory_bytes);
-    let retention = Retention::of_fill(fill_bytes, partitions as u64);
+    let retention = Retention::of_fill(fill_bytes, PARTITIONS as u64);
     let [segment, retained] = [retention.segment_bytes, retention.bytes].map(|it| it.to_string());
     let configs = [("segment.bytes", &*segment), ("retention.bytes", &*retained)];
-    session.testbed.replace_loaded_topic(&name, partitions, &configs)?;
+    session.testbed.replace_loaded_topic(&name, PARTITIONS, &configs)?;
     let fill = load(session, &name, None)?;
     (session.print)(&format!("    filling the topic: {fill}"));
     Ok(name)

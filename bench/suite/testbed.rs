@@ -51,8 +51,6 @@ pub(super) struct Setup {
     pub(super) counted_nodes: usize,
     /// Whether Callgrind also simulates caches, which doubles its time.
     pub(super) simulates_caches: bool,
-    /// It runs the binary of `--baseline` or `--fleet-baseline`.
-    pub(super) is_old_release: bool,
 }
 
 pub(super) struct Testbed {

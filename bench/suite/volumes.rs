@@ -1,36 +1,23 @@
 //! Loads on nodes that each have a [`Volume`], whose limits are the bottleneck.
 
 use std::fs::File;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use client::{Client, Topic};
+use client::Client;
 use loadgen::{Partitioner, Rate, Workload, significant};
 use rustix::fs::syncfs;
 
-use super::backlog::{FETCH_BYTES, evict};
 use super::session::{Round, Session};
 use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes};
-use crate::load::{Load, Pace, Plan};
-use crate::prebuilt::FETCH_WAIT_MAX;
 use crate::servers::Node;
 use crate::volume::Volume;
-use crate::work::{Fetch, FetchFrom, FetchShape, OffsetUnit};
-
-/// The column of the produce p50.
-pub(super) const P50: &str = "p50";
-/// The column of a volume's writes per second.
-pub(super) const WRITES: &str = "writes/s";
-/// The column of the bytes that a restart reads, as a percentage of those stored.
-pub(super) const READ_SHARE: &str = "read, %";
 
 const RECORD_BYTES: u32 = 10_000;
 /// It outlasts the 30 s for which the kernel leaves Kafka's pages dirty.
 const STEADY: Writes =
     Writes { topic: "steady", partitions: 12, configs: &[], rate: 1_500, seconds: 40.0 };
-const WIDE: Writes = Writes { topic: "wide", partitions: 400, ..STEADY };
 const SYNCED: Writes = Writes {
     topic: "synced",
     partitions: 200,
@@ -38,12 +25,9 @@ const SYNCED: Writes = Writes {
     rate: 750,
     seconds: 10.0,
 };
-const BESIDE_READERS: Writes = Writes { topic: "beside", partitions: 12, rate: 500, ..SYNCED };
-const BEFORE_CRASH: Writes = Writes { topic: "crashed", ..STEADY };
+const BEFORE_CRASH: Writes = Writes { topic: "crashed", partitions: 800, rate: 500, ..STEADY };
 const WARMUP_TOPIC: &str = "warmup";
 const WARMUP_MAX: Duration = Duration::from_secs(90);
-/// From the last write to the kill.
-const QUIET_SECONDS: f64 = 20.0;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const ISR_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -51,62 +35,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A topic and its load.
 struct Writes {
     topic: &'static str,
-    partitions: i32,
+    partitions: u64,
     configs: &'static [(&'static str, &'static str)],
     /// Records per second.
     rate: u64,
     seconds: f64,
 }
 
-/// Steady writes to few partitions. The topic stays for the cold readers.
+/// Steady writes to few partitions.
 pub(super) fn steady(session: &mut Session<'_>) -> Result<Measurement, String> {
-    replace_topic(session, &STEADY)?;
-    produce(session, &STEADY)
-}
-
-/// The same rate on many partitions.
-pub(super) fn wide(session: &mut Session<'_>) -> Result<Measurement, String> {
-    on_new_topic(session, &WIDE, produce)
+    on_new_topic(session, &STEADY)
 }
 
 /// A sync of every record on many partitions.
 pub(super) fn synced(session: &mut Session<'_>) -> Result<Measurement, String> {
-    on_new_topic(session, &SYNCED, produce)
+    on_new_topic(session, &SYNCED)
 }
 
-/// A synced topic, while each partition of the steady one is read from the disk.
-pub(super) fn beside_cold_readers(session: &mut Session<'_>) -> Result<Measurement, String> {
-    if session.testbed.loaded_topic().is_none_or(|name| name != STEADY.topic) {
-        steady(session)?;
-    }
-    on_new_topic(session, &BESIDE_READERS, |session, writes| {
-        let (seconds, testbed) = (session.seconds(writes.seconds), &mut *session.testbed);
-        let (layout, _) = testbed.cluster.await_leaders(STEADY.topic)?;
-        let (topic, mut leaders) = (&layout.topic, Vec::new());
-        for node in &testbed.nodes {
-            for partition in layout.led_by(node.id) {
-                evict(&node.visible_data().join(format!("{}-{partition}", topic.name)))?;
-                leaders.push((node.address, partition));
-            }
-        }
-        thread::scope(|scope| {
-            let start = |leader| scope.spawn(move || read(topic, leader, seconds));
-            let readers = Vec::from_iter(leaders.into_iter().map(start));
-            let measured = produce(session, writes)?;
-            let rates = readers.into_iter().map(|it| it.join().expect("a reader does not panic"));
-            let rate = significant(rates.sum::<Result<f64, String>>()?);
-            (session.print)(&format!("    the readers got {rate} MB/s"));
-            Ok(Measurement { note: format!("{}, read at {rate} MB/s", measured.note), ..measured })
-        })
-    })
-}
-
-/// Seconds from the start of a killed node with an empty page cache until it is in every ISR.
+/// Kills a node right after a load, and empties its page cache. Returns the seconds from its
+/// start until it is in every ISR.
 pub(super) fn restart(session: &mut Session<'_>) -> Result<Measurement, String> {
-    replace_topic(session, &BEFORE_CRASH)?;
+    create_topic(session, &BEFORE_CRASH)?;
     let load = workload(session.seconds(BEFORE_CRASH.seconds));
     session.testbed.step(BEFORE_CRASH.topic, &load, Rate(Some(BEFORE_CRASH.rate)))?;
-    thread::sleep(Duration::from_secs_f64(session.seconds(QUIET_SECONDS)));
     let (nodes, topics) = (&mut session.testbed.nodes, [BEFORE_CRASH.topic, WARMUP_TOPIC]);
     nodes[0].process.take().ok_or("the node does not run")?.kill();
     let stored: u64 = topics.iter().map(|topic| log_bytes(&nodes[..1], topic)).sum();
@@ -120,27 +71,20 @@ pub(super) fn restart(session: &mut Session<'_>) -> Result<Measurement, String> 
     let [read, stored] = [read, stored].map(|bytes| bytes as f64 / 1e6);
     let note = format!("{} MB read, {} MB stored", significant(read), significant(stored));
     (session.print)(&format!("    {note}"));
-    let table = vec![[(READ_SHARE.to_owned(), 100.0 * read / stored)].into()];
-    Ok(Measurement { note, table, ..Measurement::of(seconds) })
+    Ok(Measurement { note, ..Measurement::of(seconds) })
 }
 
-fn replace_topic(session: &mut Session<'_>, writes: &Writes) -> Result<(), String> {
+fn create_topic(session: &mut Session<'_>, writes: &Writes) -> Result<(), String> {
     warm_up(session)?;
-    session.testbed.delete_loaded_topic()?;
-    session.testbed.replace_loaded_topic(writes.topic, writes.partitions, writes.configs)?;
+    let partitions = session.count(writes.partitions) as i32;
+    session.testbed.create_topic(writes.topic, partitions, writes.configs)?;
     sync(session.testbed)
 }
 
 /// Deletes the topic afterwards, so that its background work does not affect the next load.
-fn on_new_topic(
-    session: &mut Session<'_>,
-    writes: &Writes,
-    measure: impl FnOnce(&mut Session<'_>, &Writes) -> Result<Measurement, String>,
-) -> Result<Measurement, String> {
-    warm_up(session)?;
-    session.testbed.create_topic(writes.topic, writes.partitions, writes.configs)?;
-    sync(session.testbed)?;
-    let measured = measure(session, writes)?;
+fn on_new_topic(session: &mut Session<'_>, writes: &Writes) -> Result<Measurement, String> {
+    create_topic(session, writes)?;
+    let measured = produce(session, writes)?;
     session.testbed.delete_topic(writes.topic)?;
     Ok(measured)
 }
@@ -151,7 +95,7 @@ fn warm_up(session: &mut Session<'_>) -> Result<(), String> {
         return Ok(());
     }
     session.testbed.cluster = session.testbed.cluster.fork_with_timeout(REQUEST_TIMEOUT);
-    session.testbed.create_topic(WARMUP_TOPIC, STEADY.partitions, &[])?;
+    session.testbed.create_topic(WARMUP_TOPIC, STEADY.partitions as i32, &[])?;
     session.warmup_max = session.warmup_max.min(WARMUP_MAX);
     let load = Workload { record_size: 100, linger_ms: 0, ..workload(session.seconds(3.0)) };
     let warmed = session.rounds(|Session { testbed, .. }| {
@@ -164,8 +108,8 @@ fn warm_up(session: &mut Session<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The produce p99 in milliseconds, with the columns [`P50`] and [`WRITES`]. The writes include a
-/// final sync, or a server would gain by leaving its records in the page cache.
+/// The produce p99 in milliseconds. The disk writes in the note include a final sync,
+/// or a server would gain by leaving its records in the page cache.
 fn produce(session: &mut Session<'_>, writes: &Writes) -> Result<Measurement, String> {
     let (load, testbed) = (workload(session.seconds(writes.seconds)), &mut *session.testbed);
     let before = volume(&testbed.nodes[0])?.counters()?;
@@ -178,11 +122,11 @@ fn produce(session: &mut Session<'_>, writes: &Writes) -> Result<Measurement, St
         [step.megabytes_per_second, latency.p50_ms, latency.p99_ms, per_second].map(significant);
     let note = format!("{rate} MB/s, p50 {p50} ms, p99 {p99} ms, {operations} writes/s");
     (session.print)(&format!("    {note}"));
-    let table = vec![[(P50.to_owned(), latency.p50_ms), (WRITES.to_owned(), per_second)].into()];
-    Ok(Measurement { note, table, ..Measurement::of(latency.p99_ms) })
+    Ok(Measurement { note, ..Measurement::of(latency.p99_ms) })
 }
 
-fn workload(duration: f64) -> Workload {
+/// Two idempotent producers with records of 10 KB.
+pub(super) fn workload(duration: f64) -> Workload {
     Workload {
         duration,
         warmup: 0.0,
@@ -193,20 +137,6 @@ fn workload(duration: f64) -> Workload {
         record_size: RECORD_BYTES,
         ..Workload::default()
     }
-}
-
-/// Fetches a partition from its start. Returns MB/s.
-fn read(
-    topic: &Topic,
-    (leader, partition): (SocketAddr, i32),
-    seconds: f64,
-) -> Result<f64, String> {
-    let (from, unit) = (FetchFrom::At { partition, offset: 0 }, OffsetUnit::Records);
-    let shape = FetchShape { bytes_max: FETCH_BYTES, wait_max: FETCH_WAIT_MAX, from, unit };
-    let work = Fetch::new(&mut Client::connect(leader)?, topic, shape, 1)?;
-    let (duration, requests_max) = (Duration::from_secs_f64(seconds), u64::MAX);
-    let plan = Plan { connections: 1, depth: 1, pace: Pace::Saturate, duration, requests_max };
-    Ok(Load::connect(leader, 1, work)?.run(plan)?.megabytes_per_second())
 }
 
 /// Waits until the second node reports the first in all ISRs of these topics, or in none.
@@ -226,7 +156,7 @@ fn await_isrs(nodes: &[Node], topics: &[&str], is_member: bool) -> Result<(), St
 }
 
 /// Syncs all volumes at the same time.
-fn sync(testbed: &Testbed) -> Result<(), String> {
+pub(super) fn sync(testbed: &Testbed) -> Result<(), String> {
     thread::scope(|scope| {
         let paths = testbed.nodes.iter().map(Node::visible_data);
         let start = |path| scope.spawn(move || io::Result::Ok(syncfs(File::open(path)?)?));

@@ -41,7 +41,7 @@ pub use s3::S3Server;
 pub use tools::Tool;
 pub use workspace::{
     DIST_BUILD, build_dist, cargo, corelane_binary, dist_binary, in_workspace, pgo_binary,
-    workspace_root,
+    release_binary, workspace_root,
 };
 
 /// Fills every cache that the test suite uses: Kafka's jars, the compiled Java programs and the

@@ -83,6 +83,22 @@ pub fn build_dist() -> Result<PathBuf, String> {
     }
 }
 
+/// `CORELANE_BIN`, or the binary that the README's `cargo run --release` builds.
+///
+/// # Errors
+/// The named file does not exist, or the build fails.
+pub fn release_binary() -> Result<PathBuf, String> {
+    if env::var_os("CORELANE_BIN").is_some() {
+        return corelane_binary();
+    }
+    let target = workspace_root().join("target");
+    match cargo().args(["build", "--release", "--target-dir"]).arg(&target).status() {
+        Ok(status) if status.success() => Ok(target.join("release/corelane")),
+        Ok(_) => Err("`cargo build --release` failed".to_owned()),
+        Err(error) => Err(format!("starting cargo: {error}")),
+    }
+}
+
 /// Where `cargo xtask dist --pgo` leaves its binary.
 pub fn pgo_binary() -> PathBuf {
     workspace_root().join("target/pgo/corelane")

@@ -11,9 +11,9 @@ use crate::process::succeed;
 /// further features, whose branches in those paths would otherwise count as never taken.
 const TRAINING: [&str; 2] = [
     "--memory 2000 --warmup-max 0 --only sustained-peak,capacity,epoll,\
-     rf3-paced,heartbeats,commits",
-    "--smoke --only rf3-bulk,rf3-lz4,rf3-zstd,rf3-wide,rf3-peak,synced,acls,metrics,\
-     tls-produce,tls-fetch,share,restart,converge,txn-rf3-100,shards",
+     rf3-paced,commits",
+    "--smoke --only rf3-bulk,rf3-zstd,synced,acls,metrics,tls-produce,share,restart,\
+     txn-rf3-100,shards-wide,compaction",
 ];
 
 /// Builds an instrumented binary, benchmarks it, and builds again with the profile.

@@ -2,9 +2,9 @@
 
 use loadgen::number;
 
-use super::table::{Table, relative_value, stored};
+use super::table::{Table, stored};
 use crate::statistics::ratio;
-use crate::suite::goals::{Bound, GOALS, Goal, Verdict};
+use crate::suite::goals::{Bound, GOALS, Verdict};
 use crate::suite::rows::{Job, Row};
 use crate::suite::store::Store;
 
@@ -17,11 +17,11 @@ pub(in crate::suite) fn goal_table(store: &Store) -> String {
     let mut table = Table::new(store, HEADING, jobs);
     for goal in GOALS {
         let row = Row::by_name(goal.row);
-        let (cells, range) = (table.comparison(row).join(" | "), range(store, row, goal));
+        let (cells, range) = (table.comparison(row).join(" | "), range(store, row));
         let result = match range.map(|range| goal.bound.judge(range)) {
             Some(Verdict::Met) => "met",
             Some(Verdict::Missed) => "**missed**",
-            Some(Verdict::WithinNoise) => "within the noise",
+            Some(Verdict::Inconclusive) => "inconclusive",
             None => "not judged",
         };
         let range = range.map_or(number(None), |ends| ends.map(Some).map(number).join("–"));
@@ -31,18 +31,11 @@ pub(in crate::suite) fn goal_table(store: &Store) -> String {
     table.finish()
 }
 
-/// The lowest and the highest result to expect of another run, if the row can be judged.
-fn range(store: &Store, row: &Row, goal: &Goal) -> Option<[f64; 2]> {
-    let value = relative_value(store, row, row.subject)?;
-    let assumed = [value / goal.noise, value * goal.noise];
-    if is_from_one_run(store, row) {
-        Some(measured_range(store, row).unwrap_or(assumed))
-    } else {
-        (!row.needs_one_run).then_some(assumed)
+/// The lowest and the highest result, if all of the row's jobs had enough passes in one run.
+fn range(store: &Store, row: &Row) -> Option<[f64; 2]> {
+    if !is_from_one_run(store, row) {
+        return None;
     }
-}
-
-fn measured_range(store: &Store, row: &Row) -> Option<[f64; 2]> {
     let spread = |job: Job| stored(store, job)?.spread_of(job.0.column);
     let [low, high] = spread(row.subject)?;
     let [baseline_low, baseline_high] = row.baseline.map_or(Some([1.0; 2]), |it| spread(it.0))?;
@@ -93,25 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn a_single_pass_has_no_verdict_within_the_usual_noise() {
-        for (value, cells) in [
-            (1_200.0, "800–1,800 | ≤ 2,000 ms | met"),
-            (1_500.0, "1,000–2,250 | ≤ 2,000 ms | within the noise"),
-            (2_700.0, "1,800–4,050 | ≤ 2,000 ms | within the noise"),
-            (3_300.0, "2,200–4,950 | ≤ 2,000 ms | **missed**"),
-        ] {
-            check("restart", &[passes(1, &[value])], cells);
-        }
-    }
-
-    #[test]
-    fn three_passes_of_one_run_replace_the_usual_noise_with_their_spread() {
+    fn a_goal_is_judged_only_by_three_passes_of_one_run() {
         let kafka = passes(1, &[10.0, 8.0, 10.0]);
         for (corelane, cells) in [
             (passes(1, &[7.0, 6.0, 6.0]), "0.600–0.875 | ≤ 0.500 | **missed**"),
-            (passes(1, &[1.0, 6.0, 1.0]), "0.100–0.750 | ≤ 0.500 | within the noise"),
-            (passes(1, &[6.0, 6.0]), "0.400–0.900 | ≤ 0.500 | within the noise"),
-            (passes(2, &[7.0, 6.0, 6.0]), "0.400–0.900 | ≤ 0.500 | within the noise"),
+            (passes(1, &[1.0, 6.0, 1.0]), "0.100–0.750 | ≤ 0.500 | inconclusive"),
+            (passes(1, &[1.0, 1.0]), "– | ≤ 0.500 | not judged"),
+            (passes(2, &[1.0, 1.0, 1.0]), "– | ≤ 0.500 | not judged"),
         ] {
             check("normal", &[kafka.clone(), corelane], cells);
         }
@@ -128,30 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn the_ratio_to_the_bare_program_is_judged_only_within_one_run() {
-        for (runs, expected) in [
-            ([Some(1), Some(1)], "**missed**"),
-            ([Some(1), Some(2)], "not judged"),
-            ([None, None], "not judged"),
-        ] {
-            let results = [(10.0, runs[0]), (30.0, runs[1])];
-            let results = results.map(|(value, run)| Measurement { run, ..Measurement::of(value) });
-            check("bare-bulk", &results, &format!("≤ 1.30 | {expected}"));
-        }
-    }
-
-    #[test]
-    fn only_instruction_counts_are_compared_between_machines() {
+    fn results_from_different_machines_have_no_ratio() {
         let on = |machine: &str, value| Measurement {
             machine: machine.to_owned(),
             ..Measurement::of(value)
         };
-        for (name, machine, expected) in [
-            ("normal", "M, 9 MB of memory", "0.250 | 0.167–0.375 | ≤ 0.500 | met"),
-            ("normal", "N", "– | – | ≤ 0.500 | not judged"),
-            ("count-commit", "N", "0.250"),
-        ] {
-            check(name, &[on(machine, 4.0), on("M", 1.0)], expected);
+        for (machine, ratio) in [("M, 9 MB of memory", "0.250"), ("N", "–")] {
+            let cells = format!("{ratio} | – | ≤ 0.500 | not judged");
+            check("normal", &[on(machine, 4.0), on("M", 1.0)], &cells);
         }
     }
 

@@ -32,7 +32,7 @@ impl<'a> Table<'a> {
     ) -> Self {
         let mut counts = BTreeMap::<Origin, usize>::new();
         for job @ (_, setup) in jobs {
-            let is_own = setup.target == Target::Corelane && !setup.is_old_release;
+            let is_own = setup.target == Target::Corelane;
             if let Some(result) = stored(store, job).filter(|it| is_own && it.value.is_some()) {
                 *counts.entry(origin(&result, setup.target)).or_default() += 1;
             }
@@ -48,7 +48,7 @@ impl<'a> Table<'a> {
             return [value, String::new(), String::new()];
         };
         let baseline = format!("{label}: {}", self.cell(job));
-        [value, baseline, number(relative_value(self.store, row, row.subject))]
+        [value, baseline, number(ratio_to(self.store, row, job))]
     }
 
     /// A job's value with its unit and marks.
@@ -62,7 +62,7 @@ impl<'a> Table<'a> {
     }
 
     /// `text` with the numbers of the footnotes that apply to a job's result.
-    pub(super) fn marked(&mut self, text: &str, job: Job) -> String {
+    fn marked(&mut self, text: &str, job: Job) -> String {
         let notes = stored(self.store, job).map(|result| self.exceptions(&result, job.1.target));
         let mut numbers = Vec::new();
         for note in notes.unwrap_or_default() {
@@ -117,14 +117,10 @@ pub(super) fn stored(store: &Store, (load, setup): Job) -> Option<Measurement> {
     Some(Measurement { value: result.figure(load.column), ..result })
 }
 
-/// The ratio of `subject` to the row's baseline, or its value in a row without one. Of results
-/// from different machines, only instruction counts have a ratio.
-pub(super) fn relative_value(store: &Store, row: &Row, subject: Job) -> Option<f64> {
-    let result = stored(store, subject)?;
-    let Some((job, _)) = row.baseline else { return result.value };
-    let baseline = stored(store, job)?;
-    let is_comparable = job.0.unit == "instructions"
-        || result.machine_and_memory().0 == baseline.machine_and_memory().0;
+/// The ratio of a row's value to that of `baseline`, if both are from the same machine.
+fn ratio_to(store: &Store, row: &Row, baseline: Job) -> Option<f64> {
+    let (result, baseline) = (stored(store, row.subject)?, stored(store, baseline)?);
+    let is_comparable = result.machine_and_memory().0 == baseline.machine_and_memory().0;
     ratio(result.value, baseline.value).filter(|_| is_comparable)
 }
 
@@ -149,7 +145,7 @@ fn origin(result: &Measurement, target: Target) -> Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suite::rows::{BULK, CORELANE_1, KAFKA_1, SMALL, SOAK};
+    use crate::suite::rows::{CORELANE_1, KAFKA_1, MEMORY, SMALL, SOAK};
 
     #[test]
     fn the_usual_origin_is_named_once_and_a_footnote_has_only_what_differs() {
@@ -161,7 +157,7 @@ mod tests {
             store.put(load.name, setup.name, &result).unwrap();
         };
         let jobs =
-            [SOAK, (BULK, CORELANE_1), (SMALL, CORELANE_1), (BULK, KAFKA_1), (SMALL, KAFKA_1)];
+            [SOAK, (MEMORY, CORELANE_1), (SMALL, CORELANE_1), (MEMORY, KAFKA_1), (SMALL, KAFKA_1)];
         let render = || {
             let mut table = Table::new(&store, "heading", jobs);
             let cells = jobs.map(|job| table.marked("x", job)).join(" ");
@@ -177,7 +173,7 @@ mod tests {
         assert_eq!(render(), format!("heading\n| x x x x x |\n\nThe benchmark {usual}.\n"));
 
         put(SOAK, "b+sim", "M, Linux, 9 MB of memory");
-        put((BULK, KAFKA_1), "a+pgo", "N, Linux");
+        put((MEMORY, KAFKA_1), "a+pgo", "N, Linux");
         put((SMALL, KAFKA_1), "a", "N, Linux");
         let expected = format!(
             "heading\n| x [1] x x x [2] x [2] |\n\nUnless noted, the benchmark {usual}.\n\n\

@@ -1,15 +1,14 @@
-//! Many idempotent producers that spread their records over many partitions, and their consumers.
+//! The normal case: ten applications, each with a topic, keyed and compressed records, and a group.
 //!
 //! A producer's first batch for a partition creates state on every replica. So all rounds are
-//! intervals of one run, and each lasts until the producers have visited their partitions. The
-//! first batches then fall into the first round, which is always a warm-up.
+//! intervals of one run, and the first round is always a warm-up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use loadgen::{Compression, Interval, Keys, Partitioner, Rate, Step, Workload, number, run_step};
+use loadgen::{Compression, Interval, Keys, Rate, Step, Workload, number, run_step};
 
 use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
@@ -17,16 +16,14 @@ use crate::statistics::median;
 
 /// The column with the end-to-end p99 in milliseconds.
 pub(super) const P99: &str = "p99";
-const PRODUCERS: u32 = 100;
 const PARTITIONS: u64 = 1_000;
-const RECORDS_PER_SECOND: u64 = 5_000;
-const NORMAL_TOPICS: u32 = 10;
+const TOPICS: u32 = 10;
 /// Kafka sustains this on two cores.
-const NORMAL_RECORDS_PER_SECOND: u64 = 500;
+const RECORDS_PER_SECOND: u64 = 500;
 /// The prefix of the normal case's topics.
-pub(super) const NORMAL_TOPIC: &str = "normal";
+pub(super) const TOPIC: &str = "normal";
 /// Each consumer commits once in this time.
-const NORMAL_ROUND_SECONDS: f64 = 5.0;
+const ROUND_SECONDS: f64 = 5.0;
 /// For the few partitions of a smoke run.
 const ROUND_SECONDS_MIN: f64 = 2.0;
 /// The part of the records that a server must acknowledge and deliver in time. One that falls
@@ -35,76 +32,47 @@ const SUSTAINED: f64 = 0.9;
 /// For the same reason, a server with a higher p99 counts as saturated, even if it keeps the rate.
 const P99_MS_MAX: f64 = 250.0;
 
-/// Server CPU in microseconds per acknowledged record.
-pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let partitions = session.count(PARTITIONS);
-    let topic = session.testbed.topic(partitions as i32)?.name;
-    let pass = f64::from(PRODUCERS) * partitions as f64 / RECORDS_PER_SECOND as f64;
-    let load = Workload {
-        producers: PRODUCERS,
-        partitioner: Partitioner::RoundRobin,
-        fetch_sessions: false,
-        ..idempotent()
-    };
-    measure(session, &topic, load, RECORDS_PER_SECOND, pass)
-}
-
-/// The same for ten applications, each with a topic, keyed and compressed records, and a group.
-pub(super) fn normal_case(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (load, rate) = (prepare_normal_case(session)?, session.count(NORMAL_RECORDS_PER_SECOND));
-    measure(session, NORMAL_TOPIC, load, rate, session.seconds(NORMAL_ROUND_SECONDS))
-}
-
 /// Runs the normal case until the server is warm, whether it sustains the rate or not.
 pub(super) fn warm_up(
     session: &mut Session<'_>,
     load: Workload,
     records_per_second: u64,
 ) -> Result<Measurement, String> {
-    let (rate, seconds) =
-        (session.count(records_per_second), session.seconds(NORMAL_ROUND_SECONDS));
-    Ok(run_rounds(session, NORMAL_TOPIC, load, rate, seconds)?.0)
+    Ok(run_rounds(session, load, records_per_second)?.0)
 }
 
 /// Creates the topics of the normal case unless they exist, and returns its load.
-pub(super) fn prepare_normal_case(session: &mut Session<'_>) -> Result<Workload, String> {
+pub(super) fn prepare(session: &mut Session<'_>) -> Result<Workload, String> {
     let load = Workload {
-        topics: NORMAL_TOPICS,
+        topics: TOPICS,
         clients_per_topic: true,
         producers: 2,
         keys: Keys::Uniform,
         compression: Compression::Lz4,
         groups: 1,
         consumers: 3,
-        ..idempotent()
+        linger_ms: 5,
+        idempotence: true,
+        ..Workload::default()
     };
-    let partitions = session.count(PARTITIONS / u64::from(NORMAL_TOPICS));
-    for name in load.topic_names(NORMAL_TOPIC) {
+    let partitions = session.count(PARTITIONS / u64::from(TOPICS));
+    for name in load.topic_names(TOPIC) {
         session.testbed.ensure_topic(&name, partitions as i32)?;
     }
     Ok(load)
 }
 
-fn idempotent() -> Workload {
-    Workload { linger_ms: 5, idempotence: true, ..Workload::default() }
-}
-
-/// Fails unless the server sustains the rate.
-fn measure(
-    session: &mut Session<'_>,
-    topic: &str,
-    load: Workload,
-    records_per_second: u64,
-    round_seconds: f64,
-) -> Result<Measurement, String> {
-    let (measured, step) = run_rounds(session, topic, load, records_per_second, round_seconds)?;
+/// Server CPU in microseconds per acknowledged record. Fails unless the server sustains the rate.
+pub(super) fn cpu(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let load = prepare(session)?;
+    let (measured, step) = run_rounds(session, load, RECORDS_PER_SECOND)?;
     let rounds = &step.timeline[..measured.rounds.len().min(step.timeline.len())];
     let last = rounds.iter().rev().take(MEASURED_ROUNDS);
     let p99 = median(last.filter_map(|it| it.end_to_end_p99_ms).collect());
     if !session.smoke {
         let rates = Vec::from_iter(rounds.iter().map(|it| it.records_per_second));
         let totals = (step.acknowledged, step.consumed.unwrap_or(0));
-        check_sustained(records_per_second, &rates, totals, p99.unwrap_or(f64::INFINITY))?;
+        check_sustained(RECORDS_PER_SECOND, &rates, totals, p99.unwrap_or(f64::INFINITY))?;
     }
     let table = p99.map(|it| [(P99.to_owned(), it)].into()).into_iter().collect();
     Ok(Measurement { table, ..measured })
@@ -112,12 +80,11 @@ fn measure(
 
 fn run_rounds(
     session: &mut Session<'_>,
-    topic: &str,
     load: Workload,
     records_per_second: u64,
-    round_seconds: f64,
 ) -> Result<(Measurement, Step), String> {
-    let round = Duration::from_secs_f64(round_seconds.max(ROUND_SECONDS_MIN));
+    let records_per_second = session.count(records_per_second);
+    let round = Duration::from_secs_f64(session.seconds(ROUND_SECONDS).max(ROUND_SECONDS_MIN));
     let load = Workload {
         // The last round stops the load before this time.
         duration: (session.warmup_max + round * (MEASURED_ROUNDS as u32 + 2)).as_secs_f64(),
@@ -130,7 +97,7 @@ fn run_rounds(
         let client = scope.spawn(move || {
             let rate = Rate(Some(records_per_second));
             let mut report = |interval: &Interval| drop(sender.send(interval.clone()));
-            run_step(&mut cluster, topic, &load, rate, round, stop, &mut report)
+            run_step(&mut cluster, TOPIC, &load, rate, round, stop, &mut report)
         });
         let measured = measure_rounds(session, &intervals, round);
         stop.store(true, Ordering::SeqCst);
