@@ -8,6 +8,7 @@
 )]
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
+pub mod campaign;
 pub mod config_keys;
 pub mod dist;
 pub mod prerequisites;

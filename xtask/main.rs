@@ -6,7 +6,10 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use harness::kafka;
-use xtask::{config_keys, dist, prerequisites, schemas, sim, test, tidy, workspace_root};
+use xtask::{campaign, config_keys, dist, prerequisites, schemas, sim, test, tidy, workspace_root};
+
+const FIXTURE_WRITERS: [&str; 4] =
+    ["write_fixture", "write_remote_fixture", "write_journal_fixture", "write_checkpoint_fixture"];
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Corelane's development tasks")]
@@ -24,14 +27,15 @@ enum Command {
     /// Fetch Kafka's jars, compile the tests' Java programs and build the class data archive.
     Prepare,
     /// Run the long-running tests: `campaign` for all, `campaign recovery` for one.
-    Campaign {
-        /// Which one: `fuzz`, `boundaries`, or another name in `docs/contributing/campaigns.md`.
-        name: Option<String>,
-    },
+    Campaign(campaign::Options),
     /// Build a tarball and a Debian package, or with `--all` every file of a release.
     Dist(dist::Options),
     /// Lint the Helm chart and run its rendered nodes on this machine. Needs `helm`.
     Chart,
+    /// Write the data directories that test later releases, into `tests/blackbox/fixtures/new*`.
+    Fixtures,
+    /// Retake the README's picture of the console, with a release build or `CORELANE_BIN`.
+    Screenshot,
     /// Regenerate the message schemas from Kafka's jars.
     Schemas,
     /// Regenerate the configuration key tables and test cases from Kafka's classes.
@@ -64,12 +68,14 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Tidy => tidy::run(&workspace_root()),
         Command::Dist(options) => dist::run(&options),
-        Command::Chart => run_chart(),
+        Command::Chart => run_ignored(&["deployment::chart_campaign::"]),
+        Command::Screenshot => take_screenshot(),
+        Command::Fixtures => run_ignored(&FIXTURE_WRITERS),
         Command::Schemas => require_kafka().and_then(|()| schemas::run(&workspace_root())),
         Command::ConfigKeys => require_kafka().and_then(|()| config_keys::run(&workspace_root())),
         Command::Prepare => require_kafka().and_then(|()| harness::prepare_test_caches()),
         Command::Test(options) => test::run(&options),
-        Command::Campaign { name } => run_campaign(name.as_deref().unwrap_or_default()),
+        Command::Campaign(options) => campaign::run(&workspace_root(), &options),
         Command::Bench { line } => run_bench(&line),
         Command::Sim { line } => match sim::run(&line) {
             Ok(code) => return code.into(),
@@ -89,38 +95,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the full-length black-box campaigns, the crash-point simulation and the fuzz targets.
-fn run_campaign(name: &str) -> Result<(), String> {
-    let filter = format!("campaign::{name}");
-    let fuzz: &[&str] = &["run", "--quiet", "--profile", "sim", "-p", "fuzz", "--example=campaign"];
-    let sim = ["run", "--quiet", "--profile", "sim", "-p", "sim"];
-    let boundaries = &[&sim[..], &["--", "--boundaries", "--seeds", "0..10"]].concat()[..];
-    let cases = ["test", "--quiet", "-p", "blackbox", "--test", "cases", "--"];
-    let cases = [&cases[..], &[&filter, "--nocapture", "--include-ignored"]].concat();
-    let lines = match name {
-        "fuzz" => vec![fuzz],
-        "boundaries" => vec![boundaries],
-        "" => vec![&cases, boundaries, fuzz],
-        _ => vec![&cases[..]],
-    };
-    for line in lines {
-        let mut command = xtask::cargo();
-        if line == cases {
-            command.env("CORELANE_BIN", harness::dist_binary()?);
-        }
-        command.args(line).env("CORELANE_CAMPAIGN", "full").env("RUST_TEST_THREADS", "1");
-        let status = command.status();
-        if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
-            return Err(format!("`cargo {}` failed", line.join(" ")));
-        }
-    }
-    Ok(())
-}
-
-/// Debian has no `helm`, so the chart's tests are not part of `cargo xtask test`.
-fn run_chart() -> Result<(), String> {
+/// Runs the ignored black-box tests that match these filters.
+fn run_ignored(filters: &[&str]) -> Result<(), String> {
     let build = "build --profile sim --quiet --bin corelane";
-    let test = "test --quiet -p blackbox --test cases -- --ignored deployment::chart::";
+    let test =
+        &*format!("test --quiet -p blackbox --test cases -- --ignored {}", filters.join(" "));
     let is_built = std::env::var_os("CORELANE_BIN").is_some();
     for line in (!is_built).then_some(build).into_iter().chain([test]) {
         let mut command = xtask::cargo();
@@ -130,6 +109,20 @@ fn run_chart() -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn take_screenshot() -> Result<(), String> {
+    let (root, mut node) = (workspace_root(), std::process::Command::new("node"));
+    let package = root.join("tests/blackbox/browser");
+    if !package.join("node_modules").is_dir() {
+        return Err("run `cargo xtask test --only prerequisites,javascript` first".to_owned());
+    }
+    node.arg(package.join("screenshot.js")).arg(harness::release_binary()?);
+    match node.arg(root.join("docs/console.png")).status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("the screenshot failed ({status})")),
+        Err(error) => Err(format!("starting node: {error}")),
+    }
 }
 
 fn run_bench(line: &[String]) -> Result<(), String> {

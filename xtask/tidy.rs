@@ -5,6 +5,7 @@
 mod config_tests;
 pub(crate) mod crates;
 mod edges;
+mod ignored;
 mod links;
 mod modules;
 mod settings;
@@ -62,6 +63,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     crates.check(tree, &mut findings);
     config_tests::check(tree, &mut findings);
     edges::check(tree, &crates, &mut findings);
+    ignored::check(tree, &mut findings);
     links::check(tree, &mut findings);
     modules::check(tree, &crates, &mut findings);
     settings::check(tree, &mut findings);

@@ -131,8 +131,12 @@ const SCENARIOS: &str = "--test=scenarios";
 const BLACKBOX_TESTS: &str = "binary_id(blackbox::cases)";
 const SHORT_SIMULATION: &str = "binary_id(quick::simulation)";
 const THREE_NODES: &str = "binary_id(corelane::three_nodes)";
-/// The ignored tests that do not run on their own: a measurement and a child process.
-const MANUAL_TESTS: &str = "test(/^(balancing::tests::scale|panic::tests)::/)";
+/// The tests that `cargo test` ignores because they need other programs.
+const SYSTEM_TESTS: [&str; 3] = [
+    "segments_round_trip_in_one_part_or_several",
+    "failures_name_their_cause",
+    "a_worktree_has_its_own_commit_and_a_subdirectory_has_none",
+];
 /// The black-box tests that need root.
 const ROOT_TESTS: [&str; 3] = [
     "many_shards::",
@@ -223,7 +227,7 @@ fn system(run: &Run) -> Result<(), String> {
     let defaults = packages(&default_members(&run.root)?);
     test_crates(run, &format!("all() - {defaults} - {BLACKBOX_TESTS}"), DEV_BUILD)?;
     let arguments = [DEV_BUILD, &["--run-ignored=only"]].concat();
-    test_crates(run, &format!("{defaults} - {MANUAL_TESTS}"), &arguments)
+    test_crates(run, &format!("{defaults} & test(/({})$/)", SYSTEM_TESTS.join("|")), &arguments)
 }
 
 fn default_members(root: &Path) -> Result<BTreeSet<String>, String> {

@@ -67,7 +67,7 @@ fn required(reference: &str) -> BTreeMap<Case<'_>, usize> {
             continue;
         };
         required.insert((kind, name), number);
-        if kind == "broker" && (rest.ends_with("| cluster |") || rest.ends_with("| broker |")) {
+        if kind == "broker" && matches!(rest.split('|').nth(3), Some(" cluster " | " broker ")) {
             required.insert(("dynamic", name), number);
         }
     }

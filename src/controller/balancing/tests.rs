@@ -1,5 +1,3 @@
-mod scale;
-
 use base::{PartitionIndex, SortedMap};
 use metadata::{LEADER_UNCHANGED, Partition, Record, ids_of};
 use proptest::prelude::*;

@@ -149,20 +149,24 @@ fn a_consumer_stops_at_a_corrupt_batch_and_the_manual_skips_only_that() {
     assert_eq!(run(&mut cluster, "consume orders -e -g readers").ok().stdout, "later\n");
 }
 
-#[test]
-#[ignore = "starts Kafka"]
-fn a_leader_under_a_kafka_controller_is_repaired_from_a_kafka_follower() {
-    let mut cluster = Cluster::prepare(1, 2, &[]);
-    cluster.node(101).set_program(Target::Kafka);
-    cluster.node(2).set_program(Target::Kafka);
-    cluster.start_all();
-    fill(&cluster, "orders");
-    flip(&mut cluster, 1, "orders", 1);
-    run(&mut cluster, "cluster repair --broker 1").ok();
-    cluster.node(1).await_log("repaired a segment");
-    await_status(&mut cluster, "healthy");
-    assert!(cluster.client().read_values("orders", 0) == values());
-    run(&mut cluster, "cluster repair --broker 2").fails().says("needs Corelane 0.4");
+mod campaign {
+    use super::*;
+
+    #[test]
+    #[ignore = "a campaign"]
+    fn repair_from_a_kafka_follower() {
+        let mut cluster = Cluster::prepare(1, 2, &[]);
+        cluster.node(101).set_program(Target::Kafka);
+        cluster.node(2).set_program(Target::Kafka);
+        cluster.start_all();
+        fill(&cluster, "orders");
+        flip(&mut cluster, 1, "orders", 1);
+        run(&mut cluster, "cluster repair --broker 1").ok();
+        cluster.node(1).await_log("repaired a segment");
+        await_status(&mut cluster, "healthy");
+        assert!(cluster.client().read_values("orders", 0) == values());
+        run(&mut cluster, "cluster repair --broker 2").fails().says("needs Corelane 0.4");
+    }
 }
 
 fn values() -> [String; 4] {

@@ -1,4 +1,5 @@
-//! The Helm chart. `cargo xtask chart` runs these tests.
+//! The Helm chart. Debian has no `helm`, so these tests are campaigns. `cargo xtask chart` runs
+//! only them.
 
 use serde_json::{Value, json};
 
