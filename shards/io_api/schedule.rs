@@ -31,8 +31,8 @@ pub struct DiskSample {
     /// The total time of the writes on disk threads that have taken milliseconds, as they do while
     /// they wait for the file system's journal. An inline write delays its turn instead.
     pub write_delay: Duration,
-    /// The completed steps of write-backs, of readahead and of small uncached reads, and their total
-    /// time. Unlike a sync, a step has a bounded size, so its time shows the disk's queue.
+    /// The completed steps of write-backs, of readahead and of small uncached reads, and their
+    /// total time. Unlike a sync, a step has a bounded size, so its time shows the disk's queue.
     pub steps: (u64, Duration),
     /// The steps that have started.
     pub started_steps: u64,

@@ -1,4 +1,4 @@
-//! The glommio backend: turns the wake-ups of a `LocalExecutor` into completions (decision 0052).
+//! The glommio backend: turns the wake-ups of a `LocalExecutor` into completions (decision 0031).
 //!
 //! The ring lives in the executor's main task, which sleeps only by returning to the executor.
 

@@ -1,5 +1,6 @@
-//! Keeps the queue of one disk short, by adapting the limits on write-back, readahead and compaction
-//! to its measured latency (decision 0075). Any shard's sample advances it, once per interval.
+//! Keeps the queue of one disk short, by adapting the limits on write-back, readahead and
+//! compaction to its measured latency (decision 0075). Any shard's sample advances it, once per
+//! interval.
 
 use base::{Duration, Instant};
 use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};

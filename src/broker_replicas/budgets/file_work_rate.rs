@@ -1,5 +1,6 @@
 //! Adapts the rate at which the logs of one directory are created, sealed and removed to the delay
-//! that this work causes appends (decision 0075). Any shard's sample advances it, once per interval.
+//! that this work causes appends (decision 0075). Any shard's sample advances it, once per
+//! interval.
 
 use base::{Duration, Instant};
 use io_api::BUSY_SAMPLE_INTERVAL;

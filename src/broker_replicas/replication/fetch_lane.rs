@@ -1,7 +1,7 @@
 //! One connection to a leader, with its fetch session. It has one Fetch in flight, or a stream.
 //!
 //! A fetch offset acknowledges everything below it, so a partition is fetched again only when its
-//! records are as durable as its topic requires. The others wait for it briefly (decision 0047).
+//! records are as durable as its topic requires. The others wait for it briefly (decision 0068).
 
 use base::{Duration, Instant, Loan, NodeId, RecentMap, SortedSet, Token};
 use broker_codecs::{

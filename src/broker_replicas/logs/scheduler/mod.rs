@@ -171,13 +171,18 @@ impl Scheduler {
         let yields = self.directories.iter().any(|it| it.is_saturated && it.defers_work)
             && (0..self.directories.len() as u16).all(has_space);
         self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload, yields));
+        self.check_memory(setup, sample);
+        &self.rates
+    }
+
+    /// Only some samples have the memory, so the shards share the latest.
+    fn check_memory(&mut self, setup: &Setup, sample: &IoSample) {
         let memory = setup.shared.logs.memory.with(|latest| {
             *latest = sample.memory.or(*latest);
             *latest
         });
         self.is_memory_short =
             memory.is_some_and(|it| it.usable_bytes < it.total_bytes / FREE_MEMORY_DIVISOR);
-        &self.rates
     }
 
     /// Whether the directory's disk has a lasting queue. Under a steady overload this stays true,

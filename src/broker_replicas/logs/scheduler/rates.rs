@@ -38,7 +38,7 @@ pub(super) fn uploads(
     (oldest <= Some(UPLOAD_AGE_MAX)).then_some(UPLOAD_RATE_MIN + write_rate * CATCH_UP_FACTOR)
 }
 
-/// What the readers of a directory get together, however slow its disk is. It outruns the producers.
+/// What the readers of a directory get together, however slow its disk is. It outruns producers.
 pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {
     (floor / DISK_FLOOR_DIVISOR).max(write_rate + write_rate / 4)
 }
