@@ -157,7 +157,7 @@ impl Round {
             is_retry: false,
             is_aborted: false,
             uncleanable: None,
-            pace: Pace::new(now.mono, limits.rate.into_iter().chain(limits.disk_rate)),
+            pace: Pace::new(now.mono, limits.rate, limits.disk_rate),
             issued_at: now.mono,
             _loan: limits.loan,
             bytes_read: 0,
@@ -240,7 +240,7 @@ impl Round {
         let result = match outcome {
             FileOutcome::Read(result) if let Stage::Patching(patch) = &mut self.stage => {
                 let scanned = patch.on_read(result);
-                self.pace.charge(now.mono, now.mono, scanned);
+                self.pace.charge(now.mono, scanned);
                 Ok(())
             }
             // Like a file that ends early, a missing one is damage of its segment only.
@@ -478,7 +478,7 @@ impl Round {
         patch.process(cx);
         let base = patch.output.segment().base;
         if let Some(bytes) = patch.output.write(STEP, out) {
-            self.pace.charge(now.mono, now.mono, bytes as usize);
+            self.pace.charge(now.mono, bytes as usize);
         } else if patch.output.bytes() - patch.written_back
             >= WRITE_BACK_BYTES.get(cx.segments.tuning())
         {
@@ -512,7 +512,7 @@ impl Round {
         let output = &mut group.output;
         if let Some(bytes) = output.write(STEP, out) {
             self.bytes_written += u64::from(bytes);
-            self.pace.charge(now.mono, now.mono, bytes as usize);
+            self.pace.charge(now.mono, bytes as usize);
         } else if output.bytes() - group.written_back >= WRITE_BACK_BYTES.get(segments.tuning()) {
             output.write_back(group.written_back, STEP, out);
             group.written_back = output.bytes();

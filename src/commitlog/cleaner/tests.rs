@@ -637,12 +637,19 @@ fn a_swap_waits_for_space() {
 
 #[test]
 fn the_lower_of_the_configured_rate_and_that_of_the_disk_delays_the_cleaner() {
-    for rates in [[Some(1e3), None], [None, Some(1e3)], [Some(1e6), Some(1e3)]] {
-        clean_at_1000_bytes_per_second(rates);
+    for rates in [[Some(1e3), None], [Some(1e3), Some(1e6)]] {
+        let (seconds, bytes, waits) = clean_at(rates);
+        // Every sealed segment was read twice, and the retained records were written.
+        assert!(seconds > bytes * 1.5 / 1000.0, "{seconds} s for {bytes} bytes");
+        assert!(waits > 5 && seconds < bytes * 3.0 / 1000.0, "{waits} waits, {seconds} s");
     }
+    // Reads take no time here, like those from the page cache. So only the writes use the disk.
+    let (seconds, bytes, waits) = clean_at([Some(1e6), Some(1e3)]);
+    assert!(waits > 0 && seconds > 0.05 && seconds < bytes / 1000.0, "{seconds} s, {bytes} bytes");
 }
 
-fn clean_at_1000_bytes_per_second(rates: [Option<f64>; 2]) {
+/// Returns the seconds that a round has taken, the bytes of its log, and the number of its waits.
+fn clean_at(rates: [Option<f64>; 2]) -> (f64, f64, u32) {
     let (mut bench, model) = dirty_log(config());
     let up_to = bench.log.written_end_offset();
     let [rate, disk_rate] = rates.map(|limit| {
@@ -663,10 +670,8 @@ fn clean_at_1000_bytes_per_second(rates: [Option<f64>; 2]) {
         waits += 1;
     }
     let seconds = bench.now.mono.since(began).as_millis() as f64 / 1000.0;
-    // Every sealed segment was read twice, and the retained records were written.
-    assert!(seconds > bytes as f64 * 1.5 / 1000.0, "{seconds} s for {bytes} bytes");
-    assert!(waits > 5 && seconds < bytes as f64 * 3.0 / 1000.0, "{waits} waits, {seconds} s");
     check(&mut bench, &model);
+    (seconds, bytes as f64, waits)
 }
 
 /// Cleans a log whose first batch has records of zeros with these sizes, of which those up to
