@@ -11,14 +11,11 @@ const SEEDS: u64 = 50;
 /// The same for clusters of several nodes.
 const CLUSTER_SEEDS: u64 = 10;
 
-fn run_node(seed: u64, planted: Option<PlantedFault>) -> Report {
-    run(Scenario::node, Options { seed, planted, ..Options::default() })
-}
-
 #[test]
 fn single_node_seeds_pass() {
     for seed in 0..SEEDS {
-        if let Err(violation) = run_node(seed, None).outcome {
+        if let Err(violation) = run(Scenario::node, Options { seed, ..Options::default() }).outcome
+        {
             panic!("{violation}\nreplay it with: cargo xtask sim --seed {seed} --trace 1000");
         }
     }
@@ -44,31 +41,33 @@ fn a_seed_is_reproducible() {
     assert_eq!(cluster::run(options(6)), cluster::run(options(6)));
 }
 
+/// A fault can break several rules, and the seed decides which one a run reports.
+fn assert_breaks(planted: PlantedFault, rule: &str, run: impl Fn(Options) -> Report) {
+    let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
+    let mut violations = (0..SEEDS).filter_map(|seed| run(options(seed)).outcome.err());
+    assert!(violations.any(|it| it.0.contains(rule)), "{planted:?} never causes {rule:?}");
+}
+
 #[test]
 fn driver_bugs_are_detected() {
-    for planted in
-        [PlantedFault::SkipSync, PlantedFault::SendBeforeWrite, PlantedFault::DropMeshMessage]
-    {
-        let found = (0..SEEDS).find_map(|seed| run_node(seed, Some(planted)).outcome.err());
-        println!("{planted:?}: {}", found.expect("a planted fault is found"));
+    for (planted, rule) in [
+        (PlantedFault::SkipSync, "quorum-state cannot be read"),
+        (PlantedFault::SendBeforeWrite, "the node does not respond to Fetch"),
+        (PlantedFault::DropMeshMessage, "the node does not respond"),
+    ] {
+        assert_breaks(planted, rule, |options| run(Scenario::node, options));
     }
 }
 
 #[test]
 fn driver_bugs_are_detected_in_clusters() {
-    let all = [
-        PlantedFault::SkipSync,
-        PlantedFault::SendBeforeWrite,
-        PlantedFault::DropMeshMessage,
-        PlantedFault::SkipTruncation,
-    ];
-    for planted in all {
-        let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
-        let found = (0..SEEDS).find_map(|seed| {
-            cluster::run(options(seed)).outcome.err().map(|violation| (seed, violation))
-        });
-        let (seed, violation) = found.unwrap_or_else(|| panic!("{planted:?} is not found"));
-        println!("{planted:?} is found by seed {seed}: {violation}");
+    for (planted, rule) in [
+        (PlantedFault::SkipSync, "quorum-state cannot be read"),
+        (PlantedFault::SendBeforeWrite, "overload changed"),
+        (PlantedFault::DropMeshMessage, "resources leaked"),
+        (PlantedFault::SkipTruncation, "replicas differ"),
+    ] {
+        assert_breaks(planted, rule, cluster::run);
     }
 }
 

@@ -465,8 +465,11 @@ fn a_seed_is_reproducible() {
 
 #[test]
 fn planted_faults_are_found() {
-    for planted in [PlantedFault::SkipSync, PlantedFault::DropMeshMessage] {
-        let found = (0..60).find_map(|seed| run_toy(seed, Some(planted)).outcome.err());
-        println!("{planted:?}: {}", found.expect("a planted fault is found"));
+    for (planted, rule) in [
+        (PlantedFault::SkipSync, "the high watermark fell"),
+        (PlantedFault::DropMeshMessage, "out of order"),
+    ] {
+        let mut violations = (0..60).filter_map(|seed| run_toy(seed, Some(planted)).outcome.err());
+        assert!(violations.any(|it| it.0.contains(rule)), "{planted:?} never causes {rule:?}");
     }
 }
