@@ -41,9 +41,11 @@ try {
     cluster.on("exit", () => reject(new Error(`the cluster did not start:\n${output}`)));
   });
   for (const [topic, [partitions, rate, groups]] of Object.entries(TOPICS)) {
-    execFileSync(binary, ["topic", "create", topic, "--partitions", `${partitions}`]);
+    const create = `topic create ${topic} -b 127.0.0.1:9092 --partitions ${partitions}`;
+    execFileSync(binary, create.split(" "));
     const load = `--rate ${rate} --groups ${groups} --consumers 2 --linger-ms 5 --idempotence`;
-    start(`bench --quiet --topic ${topic} --duration ${2 * SECONDS} ${load}`.split(" "));
+    const run = `bench -b 127.0.0.1:9092 --quiet --topic ${topic} --duration ${2 * SECONDS}`;
+    start(`${run} ${load}`.split(" "));
   }
   const page = await browser.newPage({
     colorScheme: "dark",
