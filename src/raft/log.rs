@@ -88,6 +88,12 @@ impl LogView {
         self.synced
     }
 
+    /// [`Self::synced`], with the epoch of the last durable record.
+    pub(crate) fn synced_end(&self) -> EpochOffset {
+        let last = self.epochs.iter().rfind(|entry| entry.offset < self.synced);
+        EpochOffset { epoch: last.unwrap_or(&self.start).epoch, offset: self.synced }
+    }
+
     pub(crate) fn is_fully_synced(&self) -> bool {
         self.truncations == 0 && self.synced == self.end
     }

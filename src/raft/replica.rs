@@ -11,6 +11,7 @@ mod fetching;
 mod follower;
 mod leader;
 mod prospective;
+mod refetch;
 mod requests;
 mod resigned;
 #[cfg(test)]
@@ -289,7 +290,7 @@ impl Raft {
 
     /// Reports that the local log is durable below `offset`.
     pub fn on_synced(&mut self, now: Now, offset: Offset, out: &mut Vec<Output>) {
-        self.log.on_synced(offset);
+        self.record_sync(now, offset);
         self.update_leader_high_watermark(now);
         self.poll(now, out);
     }

@@ -268,9 +268,16 @@ pub(super) fn is_blocked(logs: &LogSet, partition: &Partition, token: Token) -> 
         || log.has_seal_backlog()
         || logs.write_back().blocks_follower(
             log.directory(),
-            log.dirty_bytes(),
+            lagging_dirty_bytes(log, partition),
             partition.is_in_sync(),
         )
+}
+
+/// The dirty bytes of a log that is behind its leader's high watermark, or else zero. The leader
+/// waits for a follower from the Fetch that reaches that offset, before the ISR has changed.
+#[inline(always)]
+fn lagging_dirty_bytes(log: &ManagedLog, partition: &Partition) -> u64 {
+    if partition.is_in_sync() || partition.has_caught_up(log) { 0 } else { log.dirty_bytes() }
 }
 
 #[inline(always)]

@@ -405,6 +405,11 @@ impl Partition {
         self.skips_epoch_checks = true;
     }
 
+    /// As a follower: whether its log reaches the latest high watermark from the current leader.
+    pub(super) fn has_caught_up(&self, log: &ManagedLog) -> bool {
+        self.leader_high_watermark.is_some_and(|offset| offset <= log.end_offset())
+    }
+
     pub(super) fn follow_high_watermark(&mut self, log: &mut ManagedLog, high_watermark: Offset) {
         debug_assert!(!self.is_leader, "a leader adopts another replica's high watermark");
         self.leader_high_watermark = Some(high_watermark);

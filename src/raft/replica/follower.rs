@@ -1,13 +1,14 @@
 //! The follower role: replicates the leader's log (`FollowerState`).
 //!
-//! A Fetch acknowledges every record below its offset, so it is sent only when the whole log is
-//! durable. A diverging log is truncated, but never below the high watermark. If the leader
-//! responds with a snapshot id, the follower downloads that snapshot and replaces its log with it.
+//! A Fetch acknowledges every record below its offset, so that offset is always durable. A
+//! diverging log is truncated, but never below the high watermark. If the leader responds with a
+//! snapshot id, the follower downloads that snapshot and replaces its log with it.
 
 use base::{Instant, Now, Offset};
 use bytes::Bytes;
 use records::Batches;
 
+use super::refetch::Refetch;
 use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
 use crate::log::EpochOffset;
@@ -39,6 +40,8 @@ pub(crate) struct Follower {
     has_postponed: bool,
     /// The snapshot being downloaded, and the bytes received.
     download: Option<(SnapshotId, u64)>,
+    /// Set by a response whose records have to be synced, and cleared by a Fetch from the log end.
+    refetch: Option<Refetch>,
     /// When to check next whether to send UpdateRaftVoter or an auto-join request.
     update_at: Instant,
     /// Such a request was due while the leader was busy or in backoff.
@@ -67,6 +70,7 @@ impl Follower {
             is_leader_unreachable: false,
             has_postponed: false,
             download: None,
+            refetch: None,
             update_at,
             is_update_overdue: false,
             has_updated: false,
@@ -120,7 +124,8 @@ impl Follower {
     }
 
     pub(super) fn next_timer(&self) -> Instant {
-        self.fetch_deadline.min(self.update_at)
+        let refetch_at = self.refetch.as_ref().map_or(Instant::FAR_FUTURE, Refetch::due_at);
+        self.fetch_deadline.min(self.update_at).min(refetch_at)
     }
 }
 
@@ -150,7 +155,19 @@ impl Raft {
             self.discover_leader(now);
         }
         self.fetch_from(now, leader);
+        self.refetch_from(now, leader);
         false
+    }
+
+    /// Reports that the log is durable below `offset`.
+    pub(super) fn record_sync(&mut self, now: Now, offset: Offset) {
+        let before = self.log.synced();
+        self.log.on_synced(offset);
+        if let Role::Follower(Follower { refetch: Some(refetch), .. }) = &mut self.role
+            && self.log.synced() > before
+        {
+            refetch.on_progress(now.mono, now.mono + self.timing.fetch_timeout);
+        }
     }
 
     /// Sends UpdateRaftVoter or the next auto-join request, if one is needed.
@@ -234,9 +251,9 @@ impl Raft {
         if !is_fully_synced || self.installing.is_some() || !self.peers.is_ready(peer, now.mono) {
             return;
         }
-        // An empty response must arrive before both timeouts, even short ones.
-        let timeout = self.timing.fetch_timeout.min(self.timing.request_timeout);
-        let fetch_wait = self.timing.fetch_wait.min(timeout / 2);
+        if let Role::Follower(role) = &mut self.role {
+            role.refetch = None;
+        }
         let download = match &self.role {
             Role::Follower(role) if Self::peer_of(&role.leader) == peer => role.download,
             _ => None,
@@ -249,17 +266,36 @@ impl Raft {
                 position: i64::try_from(position).unwrap_or(i64::MAX),
                 bytes_max: self.snapshot_chunk_bytes_max,
             },
-            None => RequestBody::Fetch(FetchRequest {
-                epoch: self.epoch,
-                replica: self.own.key,
-                log_end: self.log.end(),
-                max_wait_ms: i32::try_from(fetch_wait.as_millis()).unwrap_or(i32::MAX),
-                bytes_max: self.fetch_bytes_max,
-                high_watermark: Some(self.high_watermark),
-            }),
+            None => self.fetch_request(self.log.end()),
         };
         self.peers.supersede_all();
         self.send(now, peer, body);
+    }
+
+    /// Fetches from the end of the durable records, if the sync of the others takes long.
+    fn refetch_from(&mut self, now: Now, leader: Peer) {
+        let Role::Follower(Follower { refetch: Some(refetch), .. }) = &mut self.role else {
+            return;
+        };
+        if refetch.take_due(now.mono) && self.peers.is_ready(leader, now.mono) {
+            refetch.has_started = true;
+            let body = self.fetch_request(self.log.synced_end());
+            self.send(now, leader, body);
+        }
+    }
+
+    fn fetch_request(&self, log_end: EpochOffset) -> RequestBody {
+        // An empty response must arrive before both timeouts, even short ones.
+        let timeout = self.timing.fetch_timeout.min(self.timing.request_timeout);
+        let fetch_wait = self.timing.fetch_wait.min(timeout / 2);
+        RequestBody::Fetch(FetchRequest {
+            epoch: self.epoch,
+            replica: self.own.key,
+            log_end,
+            max_wait_ms: i32::try_from(fetch_wait.as_millis()).unwrap_or(i32::MAX),
+            bytes_max: self.fetch_bytes_max,
+            high_watermark: Some(self.high_watermark),
+        })
     }
 
     /// Returns false if the response is invalid.
@@ -269,14 +305,19 @@ impl Raft {
         high_watermark: Option<Offset>,
         content: FetchContent,
     ) -> bool {
-        if !matches!(self.role, Role::Follower(_)) {
-            return true;
-        }
+        let Role::Follower(role) = &self.role else { return true };
+        let is_refetch = role.refetch.as_ref().is_some_and(|it| it.has_started);
         let is_success = match content {
+            // These refer to an offset that the log has passed.
+            FetchContent::Diverging(_) | FetchContent::Snapshot(_) if is_refetch => false,
             FetchContent::Diverging(diverging) => self.truncate_diverging(diverging),
             FetchContent::Snapshot(id) => self.begin_snapshot(id),
             FetchContent::Records(bytes) => {
-                let is_success = self.append_fetched(bytes);
+                let size = bytes.len();
+                let is_success = self.append_fetched(bytes, is_refetch);
+                if is_success {
+                    self.schedule_refetch(now, size);
+                }
                 if let Some(high_watermark) = high_watermark.filter(|_| is_success) {
                     self.has_caught_up |= high_watermark <= self.log.end().offset;
                     self.raise_high_watermark(high_watermark.min(self.log.end().offset));
@@ -291,6 +332,15 @@ impl Raft {
             role.reset_fetch_timeout(now.mono + self.timing.fetch_timeout);
         }
         is_success
+    }
+
+    fn schedule_refetch(&mut self, now: Now, response_bytes: usize) {
+        if let Role::Follower(role) = &mut self.role
+            && !self.log.is_fully_synced()
+        {
+            let until = now.mono + self.timing.fetch_timeout;
+            role.refetch.get_or_insert(Refetch::new(until)).schedule(now.mono, response_bytes);
+        }
     }
 
     fn truncate_diverging(&mut self, diverging: EpochOffset) -> bool {
@@ -323,12 +373,15 @@ impl Raft {
 
     /// Returns false at the first invalid batch; earlier ones stay. A partial last batch is
     /// ignored.
-    fn append_fetched(&mut self, bytes: Bytes) -> bool {
+    fn append_fetched(&mut self, bytes: Bytes, is_refetch: bool) -> bool {
         for batch in Batches::new(bytes) {
             let batch = match batch {
                 Ok(batch) => batch,
                 Err(error) => return reject_batch(&error),
             };
+            if is_refetch && batch.header().next_offset() <= self.log.end().offset {
+                continue;
+            }
             if let Err(error) = batch.check_crc() {
                 return reject_batch(&error);
             }

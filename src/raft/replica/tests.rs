@@ -219,6 +219,12 @@ impl Fixture {
         self.exchange(RequestBody::Fetch(fetch(epoch, by, log_end)))
     }
 
+    /// The id and the position of the last Fetch to node 3.
+    fn last_fetch(&self) -> (RequestId, EpochOffset) {
+        let Some((id, RequestBody::Fetch(fetch))) = self.sent(3) else { panic!("no Fetch") };
+        (id, fetch.log_end)
+    }
+
     fn role(&self) -> &'static str {
         self.raft.role.name()
     }
@@ -231,6 +237,11 @@ impl Fixture {
 fn fetched(high_watermark: Option<i64>, content: FetchContent) -> Result<ReplyBody, Rejection> {
     let high_watermark = high_watermark.map(Offset);
     Ok(ReplyBody::Fetch { high_watermark, log_start: Offset(0), content })
+}
+
+fn bytes(batches: &[Batch]) -> FetchContent {
+    let all: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
+    FetchContent::Records(Bytes::from(all))
 }
 
 fn fetch(epoch: LeaderEpoch, by: i32, log_end: EpochOffset) -> FetchRequest {
@@ -698,15 +709,11 @@ fn unreachable_leader_triggers_an_early_pre_vote() {
 #[test]
 fn follower_acknowledges_only_synced_records_and_rejects_invalid_batches() {
     let mut node = Fixture::follower();
-    let bytes = |batches: &[Batch]| {
-        let all: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
-        FetchContent::Records(Bytes::from(all))
-    };
     node.respond_from(3, fetched(Some(7), bytes(&[batch(10, 12, 4), batch(12, 13, 5)])));
     assert_eq!((node.raft.end_offset(), node.high_watermark()), (Offset(13), Some(7)));
-    let (before, _) = node.sent(3).expect("a request was sent");
     node.synced(12);
-    assert_eq!(node.sent(3).expect("a request was sent").0, before, "offset 12 is not synced");
+    assert_eq!(node.last_fetch().1, at(4, 12), "offset 12 is not synced");
+    node.respond_from(3, fetched(Some(7), bytes(&[batch(12, 13, 5)])));
     node.synced(13);
     let (_, body) = node.sent(3).expect("a request was sent");
     let RequestBody::Fetch(next) = body else { panic!("{body:?}") };
@@ -726,6 +733,47 @@ fn follower_acknowledges_only_synced_records_and_rejects_invalid_batches() {
         assert_eq!((node.raft.end_offset(), node.high_watermark()), (Offset(13), Some(7)));
         node.advance_ms(20);
     }
+}
+
+#[test]
+fn follower_learns_of_commits_and_later_records_during_a_slow_sync() {
+    let mut node = Fixture::follower();
+    node.respond_from(3, fetched(Some(10), bytes(&[batch(10, 12, 5)])));
+    let first = node.last_fetch();
+    node.advance_ms(19);
+    assert_eq!(node.last_fetch(), first, "a quick sync causes no second Fetch");
+    assert!(node.raft.next_timer(node.now().mono) < node.now().mono + Duration::from_millis(2));
+    node.advance_ms(2);
+    assert!(node.last_fetch().0 != first.0 && node.last_fetch().1 == at(4, 10));
+    node.respond_from(3, fetched(Some(14), bytes(&[batch(10, 12, 5), batch(12, 14, 5)])));
+    assert_eq!((node.raft.end_offset(), node.high_watermark()), (Offset(14), Some(14)));
+    assert_eq!(node.out.iter().filter(|it| matches!(it, Output::Append(_))).count(), 2);
+
+    // The leader has meanwhile deleted the start of its log.
+    node.advance_ms(21);
+    let id = SnapshotId { end_offset: Offset(20), epoch: EPOCH };
+    node.respond_from(3, fetched(Some(20), FetchContent::Snapshot(id)));
+    node.synced(14);
+    node.advance_ms(20);
+    assert_eq!(node.last_fetch().1, at(5, 14), "only a Fetch from the log end starts a download");
+}
+
+#[test]
+fn follower_with_a_stalled_disk_fetches_at_a_limited_rate_and_only_for_the_fetch_timeout() {
+    let mut node = Fixture::follower();
+    let large: Vec<Batch> = (10..5_010).map(|offset| batch(offset, offset + 1, 5)).collect();
+    let size: usize = large.iter().map(|batch| batch.bytes().len()).sum();
+    let (start_ms, mut answered, mut times_ms) = (node.now_ms, None, Vec::new());
+    while node.role() == "follower" {
+        if answered.replace(node.last_fetch().0) != Some(node.last_fetch().0) {
+            assert_eq!(node.last_fetch().1, at(4, 10));
+            node.respond_from(3, fetched(Some(10), bytes(&large)));
+            times_ms.push(node.now_ms - start_ms);
+        }
+        node.advance_ms(5);
+    }
+    assert!(times_ms.len() > 5 && times_ms.len() * size < 9_000_000, "{size} bytes: {times_ms:?}");
+    assert!(times_ms.last() < Some(&2_005), "{times_ms:?}");
 }
 
 #[test]

@@ -468,7 +468,8 @@ impl Cluster {
                 }
                 Output::Append(batch) => {
                     let operations = self.nodes[node].disk.append(batch);
-                    let wait = self.between(300, 20_000);
+                    let is_slow = self.between(0, 8) == 0;
+                    let wait = self.between(300, if is_slow { 300_000 } else { 20_000 });
                     self.after(wait, Event::Synced { node, incarnation, operations });
                 }
                 Output::Truncate(offset) => {

@@ -157,3 +157,30 @@ fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() 
     assert_eq!(produce_result(&producer.receive(append).unwrap()), (ErrorCode::NONE, 1));
     assert_eq!(produce(&mut client, stalled), 2);
 }
+
+#[test]
+fn a_broker_applies_metadata_while_the_disk_of_its_metadata_log_is_stalled() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let settings = [
+        ("corelane.shards", "1"),
+        ("log.dirs", "{node_dir}/second"),
+        ("metadata.log.dir", "{node_dir}/data"),
+        // The node stops fetching after this time without a sync.
+        ("controller.quorum.fetch.timeout.ms", "60000"),
+    ];
+    let mut cluster = Cluster::prepare(1, 1, &settings);
+    cluster.node(1).mount_faultfs(FAULTFS, DISK_BYTES);
+    cluster.start_all();
+    let mut client = NodeClient::new(cluster.node(1).port());
+    create(&mut client, "before");
+    assert_eq!(produce(&mut client, "before"), 0);
+
+    let [.., disk] = cluster.node(1).faultfs().wrapper();
+    let _paused = Paused::new(disk.parse().unwrap());
+    for topic in ["a", "b"] {
+        create(&mut client, topic);
+        assert_eq!(produce(&mut client, topic), 0);
+    }
+}

@@ -199,11 +199,11 @@ impl DirtyBudget {
     pub(crate) fn blocks_follower(
         &self,
         directory: u16,
-        log_dirty_bytes: u64,
+        lagging_dirty_bytes: u64,
         is_in_sync: bool,
     ) -> bool {
         if !is_in_sync {
-            return log_dirty_bytes >= CATCH_UP_BYTES_MAX || self.blocks_producers(directory);
+            return lagging_dirty_bytes >= CATCH_UP_BYTES_MAX || self.blocks_producers(directory);
         }
         let is_over = |it: &Disk| it.dirty_bytes >= it.allowance.bytes + it.allowance.bytes / 4;
         self.has_backlog && self.disks.get(usize::from(directory)).is_some_and(is_over)

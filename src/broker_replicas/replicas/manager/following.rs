@@ -28,10 +28,8 @@ impl FollowerLogs for ReplicaManager {
     }
 
     fn is_caught_up(&self, key: PartitionKey) -> bool {
-        self.logs().find(key).is_some_and(|token| {
-            let committed = self.partitions[token].leader_high_watermark();
-            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
-        })
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| self.partitions[it].has_caught_up(&logs[it]))
     }
 
     fn on_fetched(

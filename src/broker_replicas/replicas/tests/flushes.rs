@@ -9,9 +9,13 @@ impl Fixture {
 
     /// Appends what leader 2 has sent, and issues the write.
     fn replicate(&mut self, records: &Bytes) {
+        self.replicate_below(records, Offset(0));
+    }
+
+    fn replicate_below(&mut self, records: &Bytes, high_watermark: Offset) {
         let position = self.replicas.position(key(0)).unwrap();
         let (records, start) = (stamped(records, position.offset.0, 1), Offset(0));
-        let data = LeaderData { records, high_watermark: start, log_start: start, diverging: None };
+        let data = LeaderData { records, high_watermark, log_start: start, diverging: None };
         self.replicas.on_fetched(&mut self.shard.cx(), key(0), position, &data).unwrap();
         self.replicas.end_of_turn(&mut self.shard.cx());
     }
@@ -61,6 +65,21 @@ fn a_follower_at_the_dirty_cap_counts_as_busy_so_that_its_leader_does_not_park_t
     test.complete(stalled);
     test.run();
     assert!(!test.replicas.is_busy(key(0)));
+}
+
+#[test]
+fn dirty_bytes_hold_back_a_follower_outside_the_isr_only_while_it_lags() {
+    for (high_watermark, waits) in [(2, true), (1, false)] {
+        let mut test = Fixture::new(1);
+        let mut outside = state(&[1, 2], 2, 1);
+        outside.isr = state(&[2], 2, 1).isr;
+        test.replicas.update_partition(&mut test.shard.cx(), key(0), &outside);
+        test.run();
+        test.shard.stalled = Some(Vec::new());
+        test.replicate_below(&batch(&vec![0; 7 << 20]), Offset(high_watermark));
+        test.run();
+        assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{high_watermark}");
+    }
 }
 
 #[test]
