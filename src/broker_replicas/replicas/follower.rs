@@ -273,11 +273,13 @@ pub(super) fn is_blocked(logs: &LogSet, partition: &Partition, token: Token) -> 
         )
 }
 
-/// The dirty bytes of a log that is behind its leader's high watermark, or else zero. The leader
-/// waits for a follower from the Fetch that reaches that offset, before the ISR has changed.
+/// The dirty bytes of a log that its leader does not wait for, or else zero. The leader waits from
+/// the Fetch that reaches its high watermark and its epoch, before the ISR has changed.
 #[inline(always)]
 fn lagging_dirty_bytes(log: &ManagedLog, partition: &Partition) -> u64 {
-    if partition.is_in_sync() || partition.has_caught_up(log) { 0 } else { log.dirty_bytes() }
+    let has_epoch = || log.latest_leader_epoch() == Some(partition.leader_epoch());
+    let is_awaited = partition.is_in_sync() || (partition.has_caught_up(log) && has_epoch());
+    if is_awaited { 0 } else { log.dirty_bytes() }
 }
 
 #[inline(always)]

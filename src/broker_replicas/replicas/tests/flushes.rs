@@ -69,16 +69,17 @@ fn a_follower_at_the_dirty_cap_counts_as_busy_so_that_its_leader_does_not_park_t
 
 #[test]
 fn dirty_bytes_hold_back_a_follower_outside_the_isr_only_while_it_lags() {
-    for (high_watermark, waits) in [(2, true), (1, false)] {
+    // The batch has epoch 1. An ISR below its minimum can keep the high watermark in an old epoch.
+    for (high_watermark, epoch, waits) in [(2, 1, true), (1, 1, false), (1, 2, true)] {
         let mut test = Fixture::new(1);
-        let mut outside = state(&[1, 2], 2, 1);
+        let mut outside = state(&[1, 2], 2, epoch);
         outside.isr = state(&[2], 2, 1).isr;
         test.replicas.update_partition(&mut test.shard.cx(), key(0), &outside);
         test.run();
         test.shard.stalled = Some(Vec::new());
         test.replicate_below(&batch(&vec![0; 7 << 20]), Offset(high_watermark));
         test.run();
-        assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{high_watermark}");
+        assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{high_watermark}, {epoch}");
     }
 }
 

@@ -129,6 +129,11 @@ impl Disk {
         self.unsynced.clear();
         self.synced = self.issued;
         self.log.clone_from(&self.durable);
+        // A snapshot can be durable before its records are. The node then empties its log.
+        if self.end().offset < self.newest().id.end_offset {
+            self.durable.clear();
+            self.log.clear();
+        }
     }
 
     pub(super) fn install(&mut self, snapshot: SnapshotState) {
