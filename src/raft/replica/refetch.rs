@@ -1,6 +1,6 @@
 //! Decides when a follower fetches while its log is still being synced.
 //!
-//! Only a Fetch response tells a follower that records are committed, and a Fetch acknowledges all
+//! A follower gets the high watermark only from a Fetch response, and a Fetch acknowledges all
 //! records below its offset. To wait for the sync would let a queue at this node's disk delay
 //! every change of a partition's leader. The follower therefore *refetches*: it fetches from the
 //! end of its durable records, and skips the records of the response that it already has.
