@@ -48,6 +48,7 @@ pub use patch::CopiedBatches;
 pub(crate) use patch::{Patch, is_intact, piece_bytes};
 pub(crate) use transactions::{Fate, OpenTransactions};
 
+pub use pace::DiskPace;
 use round::Round;
 
 /// The resources of a cleaning round.
@@ -61,8 +62,8 @@ pub struct CleaningLimits {
     pub loan: Option<Loan>,
     /// `log.cleaner.io.max.bytes.per.second`, for reads and writes together.
     pub rate: Option<SharedRate>,
-    /// The same limit of the log directory, which keeps its disk's queue short.
-    pub disk_rate: Option<SharedRate>,
+    /// The limits of the log directory.
+    pub disk: Option<DiskPace>,
     /// Random, so that no client can choose colliding keys.
     pub hash_seed: u64,
 }

@@ -138,6 +138,13 @@ impl DiskLatency {
         self.compactions.above(demand.compaction_floor)
     }
 
+    /// The reads of all compactions grow until they have this size together. It rises only while
+    /// they are faster than the target, unless the floor needs larger ones.
+    pub(crate) fn compaction_read_bytes(&self, demand: Demand) -> Option<f64> {
+        let rate = self.compactions.reached.max(demand.compaction_floor? as f64);
+        Some(rate * self.target().as_secs_f64())
+    }
+
     pub(crate) fn is_saturated(&self, now: Instant) -> bool {
         now < self.saturated_until
     }
@@ -284,6 +291,24 @@ mod tests {
                 rate
             });
             assert!(expected.contains(&(rate / MB)), "{spare} MB/s: {rate}");
+        }
+    }
+
+    #[test]
+    fn the_reads_of_a_compaction_follow_its_throughput_and_the_latency_of_the_disk() {
+        for (ms, rate, floor, expected) in [
+            (1, 20, Some(5), Some(100_000.0)),
+            (1, 20, Some(40), Some(200_000.0)),
+            (20, 20, Some(30), Some(900_000.0)),
+            (1, 20, None, None),
+        ] {
+            let mut disk = Disk::default();
+            let mut demand = Demand { compaction_floor: floor.map(|it| it * MB), ..BUSY };
+            for _ in 0..100 {
+                demand.compacted_bytes += rate * MB / 10;
+                disk.step(ms, demand);
+            }
+            assert_eq!(disk.latency.compaction_read_bytes(demand).map(f64::round), expected);
         }
     }
 

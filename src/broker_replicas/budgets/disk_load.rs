@@ -6,6 +6,8 @@ use super::disk_latency::DiskLatency;
 use super::file_work_rate::FileWorkRate;
 
 const WINDOW: Duration = Duration::from_secs(1);
+/// A shard's report of queued recoveries lasts until its next sample, which may be late.
+const REPORT_LASTS: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskLoad {
@@ -15,6 +17,7 @@ pub(crate) struct DiskLoad {
     /// Those of the appends that are copies for replicas outside the ISR.
     pub(crate) catch_up: ByteRate,
     removal_backlog: u64,
+    recoveries_queued_until: Instant,
 }
 
 /// The bytes per second of about the last second.
@@ -26,6 +29,14 @@ pub(crate) struct ByteRate {
 }
 
 impl DiskLoad {
+    /// Adds whether a shard has logs that wait to be recovered. Returns whether any shard has.
+    pub(crate) fn has_queued_recoveries(&mut self, now: Instant, on_shard: bool) -> bool {
+        if on_shard {
+            self.recoveries_queued_until = now + REPORT_LASTS;
+        }
+        now < self.recoveries_queued_until
+    }
+
     /// The most bytes that have awaited removal since there were none.
     pub(crate) fn removal_backlog(&mut self, pending: u64) -> u64 {
         self.removal_backlog = if pending == 0 { 0 } else { self.removal_backlog.max(pending) };
@@ -43,5 +54,19 @@ impl ByteRate {
             (self.window_start, self.window_bytes) = (now, 0);
         }
         self.previous_rate.max(rate(self.window_bytes, WINDOW))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_shards_see_the_queued_recoveries_of_one_until_it_stops_reporting_them() {
+        let mut load = DiskLoad::default();
+        let seen = [(0, false), (10, true), (20, false), (200, false), (300, false)].map(|it| {
+            load.has_queued_recoveries(Instant::ZERO + Duration::from_millis(it.0), it.1)
+        });
+        assert_eq!(seen, [false, true, true, true, false]);
     }
 }

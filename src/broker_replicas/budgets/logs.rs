@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
+use commitlog::DiskPace;
 use io_api::Space;
 
 use super::Resources;
@@ -60,7 +61,7 @@ pub(crate) struct DiskBudgets {
     /// The logs that begin a creation, a seal, a deletion or their removal.
     pub(crate) file_work: SharedRate,
     /// The bytes that compactions read and write.
-    pub(crate) compaction: SharedRate,
+    pub(crate) compaction: DiskPace,
     /// The turns for segment checkpoints.
     pub(crate) checkpoints: Locked<CheckpointTurns>,
 }
@@ -98,7 +99,7 @@ impl LogBudgets {
             maintenance: SharedMemory::new(2),
             removals: SharedMemory::new(6),
             file_work: SharedRate::new(Burst::Saved(FILE_WORK_BURST)),
-            compaction: SharedRate::new(Burst::Saved(Duration::ZERO)),
+            compaction: DiskPace::default(),
             checkpoints: Locked::default(),
         };
         Self {

@@ -261,7 +261,7 @@ impl Cleaner {
         let Some(loan) = self.lanes[lane].memory.borrow(cx.now.mono, bytes) else { return };
         let disk = &cx.setup.shared.logs.disks[usize::from(logs[token].directory())];
         let limits = CleaningLimits {
-            disk_rate: Some(disk.compaction.clone()),
+            disk: Some(disk.compaction.clone()),
             map_bytes: loan.amount(),
             map_load_factor: load_factor,
             loan: Some(loan),

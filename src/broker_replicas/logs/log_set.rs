@@ -796,6 +796,11 @@ impl LogSet {
         );
     }
 
+    /// Whether logs in the same directory as this one wait for their turn to be recovered.
+    pub(crate) fn has_queued_recoveries(&self, token: Token) -> bool {
+        self.scheduler.has_queued_recoveries(self[token].directory())
+    }
+
     /// Counts an append to a replica that is outside the ISR.
     #[cold]
     pub(crate) fn count_catch_up(&mut self, token: Token, bytes: usize) {

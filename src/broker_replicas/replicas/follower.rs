@@ -164,8 +164,16 @@ pub(super) fn fetch_position(
 ) -> Option<FollowerPosition> {
     let is_ready = takes_records(logs, partition, token)
         && !waits_for_disk(logs, partition, token)
-        && !(logs[token].is_held_back() && partition.may_stay_behind());
+        && !(partition.may_stay_behind() && should_join_later(logs, partition, token));
     is_ready.then(|| position_at(logs, partition, token, logs[token].end_offset()))
+}
+
+/// Whether a follower that its partition can do without should stay outside the ISR for now.
+/// Recoveries fill the disk's queue, and producers would wait in it.
+#[cold]
+fn should_join_later(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    log.is_held_back() || (logs.has_queued_recoveries(token) && !partition.has_caught_up(log))
 }
 
 #[inline(always)]

@@ -41,6 +41,8 @@ pub(super) struct FetchLane {
     /// Whether the leader has offered to continue the session as a stream.
     is_stream_offered: bool,
     stream: Option<Box<Stream>>,
+    /// Whether the leader should respond to the next Fetch at once.
+    skips_next_wait: bool,
     /// The memory for its response.
     loan: Option<Loan>,
     /// The size of the last response, or half of the previous value if that is more.
@@ -241,11 +243,17 @@ impl FetchLane {
         let mut fetch = wire::fetch_request(cx.setup, broker_epoch, self.session.last_update());
         fetch.max_bytes = fetch.max_bytes.min(bytes as i32);
         self.loan = loan;
-        if self.is_overlapping {
+        if std::mem::take(&mut self.skips_next_wait) {
+            fetch.max_wait_ms = 0;
+        } else if self.is_overlapping {
             let wait_ms = (now.since(self.appended_at) / ACK_DELAY_DIVISOR).as_millis();
             fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
         }
         Some(fetch)
+    }
+
+    pub(super) fn skip_next_wait(&mut self) {
+        self.skips_next_wait = true;
     }
 
     pub(super) fn on_sent(&mut self, id: RequestId) {

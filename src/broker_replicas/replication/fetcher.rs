@@ -647,6 +647,11 @@ impl Leader {
         if !is_unused && self.in_sync.stream().is_none() && !self.in_sync.is_due(now, logs) {
             return;
         }
+        if is_unused {
+            // A stream begins only after a response. Until then, the partitions that catch up
+            // next could not return, and their producers would wait for the lagging ones.
+            self.in_sync.skip_next_wait();
+        }
         for key in std::mem::take(&mut self.caught_up) {
             if logs.is_busy(key) {
                 self.caught_up.insert(key);

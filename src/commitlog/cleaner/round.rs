@@ -134,7 +134,7 @@ impl Round {
             map_load_factor: 0.5,
             loan: None,
             rate,
-            disk_rate: None,
+            disk: None,
             hash_seed: 0,
         };
         let scan = Scan::new(now, ExpiryGuard::Paused, base, base..base, base, &limits);
@@ -157,7 +157,7 @@ impl Round {
             is_retry: false,
             is_aborted: false,
             uncleanable: None,
-            pace: Pace::new(now.mono, limits.rate, limits.disk_rate),
+            pace: Pace::new(now.mono, limits.rate, limits.disk),
             issued_at: now.mono,
             _loan: limits.loan,
             bytes_read: 0,

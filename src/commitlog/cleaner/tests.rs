@@ -22,7 +22,7 @@ const LIMITS: CleaningLimits = CleaningLimits {
     map_load_factor: 0.9,
     loan: None,
     rate: None,
-    disk_rate: None,
+    disk: None,
     hash_seed: 7,
 };
 const HOUR_MS: i64 = 3600 * 1000;
@@ -652,12 +652,11 @@ fn the_lower_of_the_configured_rate_and_that_of_the_disk_delays_the_cleaner() {
 fn clean_at(rates: [Option<f64>; 2]) -> (f64, f64, u32) {
     let (mut bench, model) = dirty_log(config());
     let up_to = bench.log.written_end_offset();
-    let [rate, disk_rate] = rates.map(|limit| {
-        let rate = base::SharedRate::new(base::Burst::Saved(Duration::ZERO));
-        rate.set_rate(bench.now.mono, limit);
-        Some(rate)
-    });
-    let limits = CleaningLimits { rate, disk_rate, ..LIMITS };
+    let rate = base::SharedRate::new(base::Burst::Saved(Duration::ZERO));
+    rate.set_rate(bench.now.mono, rates[0]);
+    let disk = super::DiskPace::default();
+    disk.set(bench.now.mono, rates[1], None);
+    let limits = CleaningLimits { rate: Some(rate), disk: Some(disk), ..LIMITS };
     let bytes = bench.log.size_bytes();
     let began = bench.now.mono;
     bench.log.clean(bench.now, up_to, up_to, limits, &mut bench.out, &mut bench.events);

@@ -111,7 +111,7 @@ fn legacy_messages_are_compacted() {
         map_load_factor: 0.9,
         loan: None,
         rate: None,
-        disk_rate: None,
+        disk: None,
         hash_seed: 7,
     };
     let end = bench.log.written_end_offset();

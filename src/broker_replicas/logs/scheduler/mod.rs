@@ -81,6 +81,8 @@ struct Directory {
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
     is_saturated: bool,
+    /// Whether the logs of any shard have just waited to be recovered.
+    has_queued_recoveries: bool,
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
@@ -129,8 +131,8 @@ impl Scheduler {
                 write_delay: it.sample.write_delay,
                 started: budgets.file_work.total(),
             };
-            let compacted_bytes = budgets.compaction.total();
-            let (file_work_rate, compaction_rate) = budgets.load.with(|load| {
+            let compacted_bytes = budgets.compaction.rate().total();
+            let (file_work_rate, compaction_rate, read_bytes) = budgets.load.with(|load| {
                 it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
                 it.defers_work = is_busy(&it.write_rate) && has_space(index);
                 let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
@@ -147,6 +149,8 @@ impl Scheduler {
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
                 it.is_saturated = load.latency.is_saturated(now);
+                it.has_queued_recoveries =
+                    load.has_queued_recoveries(now, self.recoveries.waiting(index) > 0);
                 it.saturated_time = load.latency.saturated_time();
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
                 let rate = it
@@ -157,10 +161,11 @@ impl Scheduler {
                 (
                     is_busy(&live_rate).then_some(logs_per_second),
                     load.latency.compaction_rate(demand),
+                    load.latency.compaction_read_bytes(demand),
                 )
             });
             budgets.file_work.set_rate(now, file_work_rate);
-            budgets.compaction.set_rate(now, compaction_rate);
+            budgets.compaction.set(now, compaction_rate, read_bytes);
         }
         // Cold reads and uploads compete for the cores, which serve all directories.
         let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
@@ -189,6 +194,12 @@ impl Scheduler {
     /// so work that must finish should slow down instead of stopping.
     pub(super) fn is_saturated(&self, directory: u16) -> bool {
         self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
+    }
+
+    /// Whether logs of the directory wait for their turn to be recovered, on any shard.
+    pub(super) fn has_queued_recoveries(&self, directory: u16) -> bool {
+        self.recoveries.waiting(directory) > 0
+            || self.directories[usize::from(directory)].has_queued_recoveries
     }
 
     pub(super) fn sample(&self, directory: u16) -> DiskSample {

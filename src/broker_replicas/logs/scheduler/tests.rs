@@ -129,7 +129,8 @@ fn compactions_are_limited_only_in_a_busy_directory_that_has_space() {
     {
         node.has_space = has_space;
         node.run(30, write_rate);
-        assert_eq!(node.setup.shared.logs.disks[0].compaction.with_meter(|it| it.rate()), expected);
+        let rate = node.setup.shared.logs.disks[0].compaction.rate();
+        assert_eq!(rate.with_meter(|it| it.rate()), expected);
     }
 }
 

@@ -273,7 +273,15 @@ fn a_partition_that_has_caught_up_returns_to_an_empty_lane_after_its_flush() {
     };
     let behind = next(&first, true);
     assert!(behind.socket != first.socket);
-    assert!(next(&behind, false).socket == first.socket);
+    let returned = next(&behind, false);
+    assert!(returned.socket == first.socket);
+    let waits =
+        [&returned, &next(&returned, false)].map(|it| it.body::<FetchRequest>().max_wait_ms);
+    assert_eq!(
+        waits,
+        [0, 500],
+        "only the first Fetch has no long poll, so that a stream can begin"
+    );
 }
 
 #[test]
