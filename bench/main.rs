@@ -41,7 +41,7 @@ enum Command {
     },
     /// Write like a replicated load, without a broker: what the disk allows.
     Disk(disk::Options),
-    /// Measure how long the file system alone delays appends while it writes other files back.
+    /// Measure how long the file system alone delays appends during other work on it.
     Appends {
         /// A directory on the file system to measure.
         directory: PathBuf,
@@ -129,10 +129,14 @@ fn main() -> ExitCode {
 }
 
 fn time_appends(directory: &Path) -> Result<(), String> {
-    let latencies =
-        appends::run(directory).map_err(|it| format!("{}: {it}", directory.display()))?;
-    let [p99, longest] = [99.0, 100.0].map(|percent| latencies.percentile_ms(percent));
-    println!("p99 {p99:.1} ms, longest wait {longest:.1} ms");
+    for (name, event) in
+        [("write-back", appends::Event::WriteBack), ("creations", appends::Event::Creations)]
+    {
+        let latencies = appends::run(directory, event)
+            .map_err(|it| format!("{}: {it}", directory.display()))?;
+        let [p99, longest] = [99.0, 100.0].map(|percent| latencies.percentile_ms(percent));
+        println!("{name}: p99 {p99:.1} ms, longest wait {longest:.1} ms");
+    }
     Ok(())
 }
 
