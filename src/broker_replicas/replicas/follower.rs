@@ -272,22 +272,24 @@ pub(super) fn is_active(logs: &LogSet, partition: &Partition, token: Token) -> b
 #[inline(always)]
 pub(super) fn is_blocked(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
+    let lags = !is_awaited(log, partition);
     log.is_truncating()
         || log.has_seal_backlog()
+        // The checkpoint's sync would write the new records all at once, ahead of other appends.
+        || (lags && log.is_checkpointing())
         || logs.write_back().blocks_follower(
             log.directory(),
-            lagging_dirty_bytes(log, partition),
+            if lags { log.dirty_bytes() } else { 0 },
             partition.is_in_sync(),
         )
 }
 
-/// The dirty bytes of a log that its leader does not wait for, or else zero. The leader waits from
-/// the Fetch that reaches its high watermark and its epoch, before the ISR has changed.
+/// Whether the leader waits for this follower. It does so from the Fetch that reaches its high
+/// watermark and its epoch, before the ISR has changed.
 #[inline(always)]
-fn lagging_dirty_bytes(log: &ManagedLog, partition: &Partition) -> u64 {
+fn is_awaited(log: &ManagedLog, partition: &Partition) -> bool {
     let has_epoch = || log.latest_leader_epoch() == Some(partition.leader_epoch());
-    let is_awaited = partition.is_in_sync() || (partition.has_caught_up(log) && has_epoch());
-    if is_awaited { 0 } else { log.dirty_bytes() }
+    partition.is_in_sync() || (partition.has_caught_up(log) && has_epoch())
 }
 
 #[inline(always)]

@@ -84,6 +84,25 @@ fn dirty_bytes_hold_back_a_follower_outside_the_isr_only_while_it_lags() {
 }
 
 #[test]
+fn a_follower_pauses_for_its_segment_checkpoint_only_while_it_lags() {
+    for (high_watermark, waits) in [(2, true), (1, false)] {
+        let mut test = Fixture::new(1);
+        let mut outside = state(&[1, 2], 2, 1);
+        outside.isr = state(&[2], 2, 1).isr;
+        test.replicas.update_partition(&mut test.shard.cx(), key(0), &outside);
+        test.run();
+        test.replicate_below(&batch(&vec![0; 100 << 10]), Offset(high_watermark));
+        test.run();
+        let (logs, cx) = (test.replicas.storage.logs_mut(), &mut test.shard.cx());
+        let token = logs.find(key(0)).unwrap();
+        logs.run(cx, token, |log, _, effects, _| log.write_checkpoint(Offset(1), effects));
+        assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{high_watermark}");
+        test.run();
+        assert!(test.replicas.position(key(0)).is_some());
+    }
+}
+
+#[test]
 fn a_spare_follower_stays_outside_the_isr_while_recoveries_are_queued() {
     for (isr, has_fetched, waits) in [
         (&[2, 3][..], false, true),
