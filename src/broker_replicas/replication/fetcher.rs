@@ -633,6 +633,9 @@ impl Leader {
             (Channel::CatchUp, false) => _ = self.caught_up.insert(key),
             (_, true) => {
                 self.in_sync.set(key, None);
+                // A stream begins only after a response. Until then, partitions that have caught
+                // up could not return, and their producers would wait for the lagging ones.
+                self.in_sync.skip_next_wait();
                 self.catch_up.add(key);
                 self.caught_up.remove(&key);
             }
@@ -646,11 +649,6 @@ impl Leader {
         let is_unused = self.in_sync.is_empty() && self.in_sync.next_fetch_at().is_some();
         if !is_unused && self.in_sync.stream().is_none() && !self.in_sync.is_due(now, logs) {
             return;
-        }
-        if is_unused {
-            // A stream begins only after a response. Until then, the partitions that catch up
-            // next could not return, and their producers would wait for the lagging ones.
-            self.in_sync.skip_next_wait();
         }
         for key in std::mem::take(&mut self.caught_up) {
             if logs.is_busy(key) {
