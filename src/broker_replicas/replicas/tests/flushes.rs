@@ -93,7 +93,7 @@ fn a_follower_pauses_for_its_segment_checkpoint_only_while_it_lags() {
         test.run();
         test.replicate_below(&batch(&vec![0; 100 << 10]), Offset(high_watermark));
         test.run();
-        let (logs, cx) = (test.replicas.storage.logs_mut(), &mut test.shard.cx());
+        let (logs, cx) = (test.replicas.log_manager_mut().logs_mut(), &mut test.shard.cx());
         let token = logs.find(key(0)).unwrap();
         logs.run(cx, token, |log, _, effects, _| log.write_checkpoint(Offset(1), effects));
         assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{high_watermark}");
