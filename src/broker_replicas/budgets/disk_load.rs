@@ -1,5 +1,7 @@
 //! The load of one log directory, to which the schedulers of all shards contribute.
 
+use std::ops::Range;
+
 use base::{Duration, Instant};
 
 use super::disk_latency::DiskLatency;
@@ -17,7 +19,7 @@ pub(crate) struct DiskLoad {
     /// Those of the appends that are copies for replicas outside the ISR.
     pub(crate) catch_up: ByteRate,
     removal_backlog: u64,
-    recoveries_queued_until: Instant,
+    recoveries_queued: Range<Instant>,
 }
 
 /// The bytes per second of about the last second.
@@ -29,12 +31,17 @@ pub(crate) struct ByteRate {
 }
 
 impl DiskLoad {
-    /// Adds whether a shard has logs that wait to be recovered. Returns whether any shard has.
-    pub(crate) fn has_queued_recoveries(&mut self, now: Instant, on_shard: bool) -> bool {
+    /// Adds whether a shard has logs that wait to be recovered. Returns for how long any has had.
+    pub(crate) fn recoveries_queued_for(
+        &mut self,
+        now: Instant,
+        on_shard: bool,
+    ) -> Option<Duration> {
+        let queued = &mut self.recoveries_queued;
         if on_shard {
-            self.recoveries_queued_until = now + REPORT_LASTS;
+            *queued = if now < queued.end { queued.start } else { now }..now + REPORT_LASTS;
         }
-        now < self.recoveries_queued_until
+        (now < queued.end).then(|| now.since(queued.start))
     }
 
     /// The most bytes that have awaited removal since there were none.
@@ -64,9 +71,17 @@ mod tests {
     #[test]
     fn other_shards_see_the_queued_recoveries_of_one_until_it_stops_reporting_them() {
         let mut load = DiskLoad::default();
-        let seen = [(0, false), (10, true), (20, false), (200, false), (300, false)].map(|it| {
-            load.has_queued_recoveries(Instant::ZERO + Duration::from_millis(it.0), it.1)
-        });
-        assert_eq!(seen, [false, true, true, true, false]);
+        for (ms, on_shard, expected) in [
+            (0, false, None),
+            (10, true, Some(0)),
+            (110, true, Some(100)),
+            (300, false, Some(290)),
+            (400, false, None),
+            (500, true, Some(0)),
+        ] {
+            let seen =
+                load.recoveries_queued_for(Instant::ZERO + Duration::from_millis(ms), on_shard);
+            assert_eq!(seen, expected.map(Duration::from_millis), "{ms} ms");
+        }
     }
 }

@@ -796,9 +796,9 @@ impl LogSet {
         );
     }
 
-    /// Whether logs in the same directory as this one wait for their turn to be recovered.
-    pub(crate) fn has_queued_recoveries(&self, token: Token) -> bool {
-        self.scheduler.has_queued_recoveries(self[token].directory())
+    /// Whether the replicas in this log's directory should not join ISRs yet.
+    pub(crate) fn delays_joining(&self, token: Token) -> bool {
+        self.scheduler.delays_joining(self[token].directory())
     }
 
     /// Counts an append to a replica that is outside the ISR.

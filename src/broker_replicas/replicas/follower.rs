@@ -173,7 +173,7 @@ pub(super) fn fetch_position(
 #[cold]
 fn should_join_later(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
-    log.is_held_back() || (logs.has_queued_recoveries(token) && !partition.has_caught_up(log))
+    log.is_held_back() || (logs.delays_joining(token) && !partition.has_caught_up(log))
 }
 
 #[inline(always)]

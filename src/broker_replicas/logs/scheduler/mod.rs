@@ -51,6 +51,9 @@ const MAINTENANCE_SPREAD: Spread =
     Spread { min: Duration::from_secs(3), group: 1, ..CREATION_SPREAD };
 /// A removal frees space, and costs much less than a creation.
 const REMOVAL_SPREAD: Spread = Spread { max: Duration::from_secs(1), ..CREATION_SPREAD };
+/// A start after a graceful stop is shorter. During a long recovery, redundancy matters more than
+/// the latency of producers.
+const JOIN_DELAY_MAX: Duration = Duration::from_secs(4);
 /// A directory that takes fewer bytes per second has no producers to protect.
 const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
 /// Write-back is behind once less than this fraction of the shared dirty bytes is left.
@@ -81,8 +84,8 @@ struct Directory {
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
     is_saturated: bool,
-    /// Whether the logs of any shard have just waited to be recovered.
-    has_queued_recoveries: bool,
+    /// For how long the logs of any shard have been waiting to be recovered.
+    recoveries_queued_for: Option<Duration>,
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
@@ -149,8 +152,8 @@ impl Scheduler {
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
                 it.is_saturated = load.latency.is_saturated(now);
-                it.has_queued_recoveries =
-                    load.has_queued_recoveries(now, self.recoveries.waiting(index) > 0);
+                it.recoveries_queued_for =
+                    load.recoveries_queued_for(now, self.recoveries.waiting(index) > 0);
                 it.saturated_time = load.latency.saturated_time();
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
                 let rate = it
@@ -196,10 +199,12 @@ impl Scheduler {
         self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
     }
 
-    /// Whether logs of the directory wait for their turn to be recovered, on any shard.
-    pub(super) fn has_queued_recoveries(&self, directory: u16) -> bool {
-        self.recoveries.waiting(directory) > 0
-            || self.directories[usize::from(directory)].has_queued_recoveries
+    /// Whether the directory's replicas should not join ISRs yet, because recoveries are queued.
+    pub(super) fn delays_joining(&self, directory: u16) -> bool {
+        match self.directories[usize::from(directory)].recoveries_queued_for {
+            Some(time) => time < JOIN_DELAY_MAX,
+            None => self.recoveries.waiting(directory) > 0,
+        }
     }
 
     pub(super) fn sample(&self, directory: u16) -> DiskSample {
