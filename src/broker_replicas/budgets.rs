@@ -2,7 +2,7 @@
 
 mod checkpoint_turns;
 pub(crate) mod disk_latency;
-mod disk_load;
+pub(crate) mod disk_load;
 pub(crate) mod file_work_rate;
 mod kafka_followers;
 mod logs;

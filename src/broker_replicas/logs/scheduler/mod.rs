@@ -33,6 +33,7 @@ pub(super) use self::pacer::FileWorkPacer;
 use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;
 use crate::budgets::disk_latency::Demand;
+use crate::budgets::disk_load::DiskLoad;
 use crate::budgets::file_work_rate::WorkSample;
 use crate::setup::Setup;
 
@@ -89,6 +90,15 @@ struct Directory {
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
+}
+
+impl Directory {
+    /// Copies the state that all shards share, so that reading it needs no lock.
+    fn observe(&mut self, now: Instant, load: &mut DiskLoad, has_queued_recoveries: bool) {
+        self.is_saturated = load.latency.is_saturated(now);
+        self.saturated_time = load.latency.saturated_time();
+        self.recoveries_queued_for = load.recoveries_queued_for(now, has_queued_recoveries);
+    }
 }
 
 impl Scheduler {
@@ -151,10 +161,7 @@ impl Scheduler {
                     is_behind,
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
-                it.is_saturated = load.latency.is_saturated(now);
-                it.recoveries_queued_for =
-                    load.recoveries_queued_for(now, self.recoveries.waiting(index) > 0);
-                it.saturated_time = load.latency.saturated_time();
+                it.observe(now, load, self.recoveries.waiting(index) > 0);
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
                 let rate = it
                     .defers_work
