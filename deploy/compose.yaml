@@ -4,7 +4,7 @@
 name: corelane
 
 x-node: &node
-  image: corelane:0.5.0-dev
+  image: corelane:0.5.0
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 2m
