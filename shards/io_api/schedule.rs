@@ -90,4 +90,6 @@ pub struct DiskLimits {
     pub readahead_bytes: Option<u64>,
     /// For how long a thread opens, renames and removes files before it offers its CPU to others.
     pub metadata_slice: Option<Duration>,
+    /// Whether a sync on ext4 first lets the running transfers end, so that its commit is short.
+    pub drains_before_syncs: bool,
 }

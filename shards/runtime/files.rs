@@ -5,6 +5,7 @@
 //! A core keeps state for a file only while an operation on it is in flight. The rest is in the
 //! file's handle or belongs to the node, so another core may take an idle file over.
 
+mod commit_gate;
 mod directory_syncs;
 mod disks;
 mod jobs;
@@ -271,7 +272,8 @@ impl Files {
                     let failed = |error| jobs::sync_error(WRITE_BACK, &file.path(), &error);
                     let range = position..position + u64::from(length);
                     let write = |position, length| open.write_back(position, length);
-                    let result = throttle.write_back(shared.clock(), range, write).map_err(failed);
+                    let result = throttle.write_back(shared.clock(), &open, range, write);
+                    let result = result.map_err(failed);
                     JobResult::WrittenBack(token, file, result)
                 };
                 (QueueKind::WriteBacks, Box::new(write_back))
@@ -450,10 +452,10 @@ impl Files {
         self.busy_mut(&read.file).reads.push(range.clone());
         let throttle = Arc::clone(self.workers.disks.throttle(queue.disk));
         let job: Job = Box::new(move |shared| {
-            let started = shared.clock().mono();
             let call = || read.open.read(&mut buffer, position, length as usize);
-            let result = despite_shortages(shared, call);
-            throttle.add_read(length, shared.clock().mono().since(started));
+            let (result, time) =
+                throttle.transfer(shared.clock(), &read.open, || despite_shortages(shared, call));
+            throttle.add_read(length, time);
             JobResult::Read(token, read, range, result, buffer)
         });
         self.workers.submit(queue, job, ctx.now);

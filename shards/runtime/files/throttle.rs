@@ -11,6 +11,7 @@ use base::{Duration, Instant, Locked};
 use io_api::{DiskLimits, DiskSample};
 use uring::{JobQueue, OpenFile, REQUEST_BYTES};
 
+use super::commit_gate::CommitGate;
 use crate::clock::Clock;
 
 /// The most readahead after a cache miss.
@@ -27,6 +28,7 @@ thread_local! {
 pub(crate) struct DiskThrottle {
     write_backs: JobQueue,
     running_write_backs: AtomicU64,
+    gate: CommitGate,
     state: Locked<State>,
 }
 
@@ -40,7 +42,8 @@ struct State {
 
 impl DiskThrottle {
     pub(super) fn new(write_backs: JobQueue) -> Self {
-        Self { write_backs, running_write_backs: 0.into(), state: Locked::default() }
+        let (gate, state) = Default::default();
+        Self { write_backs, running_write_backs: 0.into(), gate, state }
     }
 
     /// Has only the figures of steps, readahead and delayed writes.
@@ -59,6 +62,7 @@ impl DiskThrottle {
     pub(super) fn write_back(
         &self,
         clock: Clock,
+        file: &OpenFile,
         Range { mut start, end }: Range<u64>,
         mut write: impl FnMut(u64, u32) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -67,13 +71,36 @@ impl DiskThrottle {
         while start < end && result.is_ok() {
             let running = self.running_write_backs.load(Relaxed);
             let next = self.state.with(|state| state.start_write_back(start..end, running));
-            let started = clock.mono();
-            result = write(start, (next - start) as u32);
-            self.state.with(|state| state.end_step(clock.mono().since(started)));
+            let time;
+            (result, time) = self.transfer(clock, file, || write(start, (next - start) as u32));
+            self.state.with(|state| state.end_step(time));
             start = next;
         }
         self.running_write_backs.fetch_sub(1, Relaxed);
         result
+    }
+
+    /// Performs a write-back or an uncached read. Its time excludes the wait for a sync.
+    pub(super) fn transfer<R>(
+        &self,
+        clock: Clock,
+        file: &OpenFile,
+        call: impl FnOnce() -> R,
+    ) -> (R, Duration) {
+        let timed = || {
+            let started = clock.mono();
+            (call(), clock.mono().since(started))
+        };
+        if file.is_on_ext4() { self.gate.transfer(clock.mono(), timed) } else { timed() }
+    }
+
+    /// Performs the sync of a file or directory.
+    pub(super) fn sync<R>(&self, clock: Clock, call: impl FnOnce() -> R) -> R {
+        if self.state.with(|state| state.limits.drains_before_syncs) {
+            self.gate.sync(|| clock.mono(), call)
+        } else {
+            call()
+        }
     }
 
     /// Charges a metadata operation to the calling thread. Returns whether its slice has ended.
@@ -114,15 +141,15 @@ impl DiskThrottle {
 
     /// Follows [`Self::reserve_read`] on a disk thread, and corrects its charge.
     pub(super) fn read_ahead(&self, clock: Clock, file: &OpenFile, needed: Range<u64>) {
-        let (window_bytes, started) = (self.state.with(|it| it.window_bytes()), clock.mono());
-        let bytes = file.read_ahead(needed, window_bytes);
+        let window_bytes = self.state.with(|it| it.window_bytes());
+        let (bytes, time) = self.transfer(clock, file, || file.read_ahead(needed, window_bytes));
         self.state.with(|state| {
             let paid_at = (state.reads_paid_at + state.cost(bytes)).since(Instant::ZERO);
             state.reads_paid_at = Instant::ZERO + paid_at.saturating_sub(state.cost(window_bytes));
             if bytes > 0 {
                 state.sample.read_bytes += bytes;
                 state.sample.started_steps += 1;
-                state.end_step(clock.mono().since(started));
+                state.end_step(time);
             }
         });
     }
@@ -175,6 +202,8 @@ mod tests {
 
     #[test]
     fn a_write_back_takes_its_share_of_the_requests_and_ends_at_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = OpenFile::open(&directory.path().join("f"), true, &Default::default()).unwrap();
         for (write_back_requests, others, fails, expected) in [
             (None, 0, false, &[(0, 5)][..]),
             (Some(4), 0, false, &[(0, 4), (4, 1)]),
@@ -184,7 +213,8 @@ mod tests {
             let throttle = throttle(DiskLimits { write_back_requests, ..DiskLimits::default() });
             throttle.running_write_backs.store(others, Relaxed);
             let mut steps = Vec::new();
-            let result = throttle.write_back(Clock::start(), 0..5 * REQUEST_BYTES, |at, length| {
+            let range = 0..5 * REQUEST_BYTES;
+            let result = throttle.write_back(Clock::start(), &file, range, |at, length| {
                 steps.push((at / REQUEST_BYTES, u64::from(length) / REQUEST_BYTES));
                 if fails { Err(io::Error::other("EIO")) } else { Ok(()) }
             });

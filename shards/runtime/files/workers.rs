@@ -188,13 +188,18 @@ impl Workers {
             matches!(queue.kind, QueueKind::Paths | QueueKind::Removals | QueueKind::Writes)
                 .then(|| Arc::clone(self.disks.throttle(queue.disk)))
                 .filter(|_| self.urgent != Some(queue.owner));
+        let syncs =
+            (queue.kind == QueueKind::Syncs).then(|| Arc::clone(self.disks.throttle(queue.disk)));
         Box::new(move || {
             let Inbox { sender, is_notified, shared, thread, waits } = &*inbox;
             if queue.kind == QueueKind::Reads && shared.is_terminated() {
                 return;
             }
             let started = shared.clock().mono();
-            let result = job(shared);
+            let result = match syncs {
+                Some(throttle) => throttle.sync(shared.clock(), || job(shared)),
+                None => job(shared),
+            };
             let ended = shared.clock().mono();
             if let Some(tally) = tally {
                 tally.add(ended.since(started));

@@ -110,6 +110,11 @@ impl OpenFile {
         }
     }
 
+    /// Whether the file is on ext4, where appends wait for the journal commit of any sync.
+    pub fn is_on_ext4(&self) -> bool {
+        self.locks.file_system == FileSystem::Ext4
+    }
+
     /// Whether a write could now wait for another call of the node.
     #[inline]
     pub fn is_write_contended(&self) -> bool {

@@ -130,6 +130,8 @@ impl DiskLatency {
             read_rate: read_rate.map(|it| it as u64),
             readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
             metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
+            drains_before_syncs: demand.read_floor.is_some()
+                && (self.behind_until..self.calm_at).contains(&now),
         }
     }
 
@@ -277,6 +279,25 @@ mod tests {
             let mut disk = Disk::default();
             disk.step(ms, BUSY);
             assert_eq!(disk.limits.write_back_requests, Some(expected), "{ms} ms");
+        }
+    }
+
+    #[test]
+    fn syncs_drain_only_a_recent_queue_that_delays_producers() {
+        let (idle, behind) =
+            (Demand { read_floor: None, ..BUSY }, Demand { is_behind: true, ..BUSY });
+        for (ms, calm_steps, demand, expected) in [
+            (20, 0, BUSY, true),
+            (20, 19, BUSY, true),
+            (20, 20, BUSY, false),
+            (1, 0, BUSY, false),
+            (20, 0, idle, false),
+            (20, 0, behind, false),
+        ] {
+            let mut disk = Disk::default();
+            disk.step(ms, demand);
+            (0..calm_steps).for_each(|_| disk.step(1, demand));
+            assert_eq!(disk.limits.drains_before_syncs, expected, "{ms} ms, {calm_steps}");
         }
     }
 
