@@ -8,8 +8,13 @@ use clap::{Parser, Subcommand};
 use harness::kafka;
 use xtask::{campaign, config_keys, dist, prerequisites, schemas, sim, test, tidy, workspace_root};
 
-const FIXTURE_WRITERS: [&str; 4] =
-    ["write_fixture", "write_remote_fixture", "write_journal_fixture", "write_checkpoint_fixture"];
+const FIXTURE_WRITERS: [&str; 5] = [
+    "write_fixture",
+    "write_remote_fixture",
+    "write_journal_fixture",
+    "write_checkpoint_fixture",
+    "write_damage_fixture",
+];
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Corelane's development tasks")]

@@ -189,13 +189,13 @@ fn flip(cluster: &mut Cluster, id: i32, topic: &str, segment: usize) {
     file.write_all_at(&[byte], 5_000).expect("writing");
 }
 
-fn run(cluster: &mut Cluster, line: &str) -> Finished {
+pub(crate) fn run(cluster: &mut Cluster, line: &str) -> Finished {
     let mut command = Command::new(corelane());
     command.args(line.split(' ')).args(["--bootstrap-server", &cluster.node(1).address()]);
     Running::start(&mut command).finish()
 }
 
 #[track_caller]
-fn await_status(cluster: &mut Cluster, text: &str) {
+pub(crate) fn await_status(cluster: &mut Cluster, text: &str) {
     await_that(text, || run(cluster, "cluster status").stdout.contains(text));
 }

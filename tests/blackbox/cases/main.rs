@@ -22,6 +22,7 @@ mod controller;
 mod coordinator_limits;
 mod corruption;
 mod crowds;
+mod damage_fixture;
 mod damaged_replicas;
 mod data_interchange;
 mod demotion;

@@ -22,7 +22,7 @@ use crate::acls::fixture::AUTHORIZER;
 /// Producer state expires by the timestamps of its records, so these are from the year 2200.
 const FUTURE_MS: i64 = 7_258_118_400_000;
 /// The first timestamp of the fixtures' other records.
-const PAST_MS: i64 = 1_700_000_000_000;
+pub(crate) const PAST_MS: i64 = 1_700_000_000_000;
 const INT_MAX: &str = "2147483647";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -119,6 +119,16 @@ fn release_0_4_0_opens_after_a_crash() {
 }
 
 #[test]
+fn release_0_5_0_opens_after_a_clean_shutdown() {
+    check_all(restore("format-4-0.5.0", &[]));
+}
+
+#[test]
+fn release_0_5_0_opens_after_a_crash() {
+    check_all(restore("format-4-0.5.0", &[CLEAN_SHUTDOWN, RECOVERY_POINTS]));
+}
+
+#[test]
 #[ignore = "writes tests/blackbox/fixtures/new with the binary under test"]
 fn write_fixture() {
     let (mut broker, _) = prepare(&[
@@ -171,11 +181,11 @@ fn prepare(settings: &[(&str, &str)]) -> (Broker, u16) {
     (broker, port)
 }
 
-fn fixture(name: &str) -> PathBuf {
+pub(crate) fn fixture(name: &str) -> PathBuf {
     xtask::workspace_root().join("tests/blackbox/fixtures").join(name)
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(!to.exists(), "{} already exists", to.display());
     Running::start(Command::new("cp").arg("-R").arg(from).arg(to)).finish().ok();
 }
