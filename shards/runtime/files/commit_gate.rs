@@ -1,7 +1,7 @@
 //! Lets a sync on ext4 wait for the disk's queue before it commits the journal (decision 0075).
 //!
-//! All appends wait for a commit. A sync that waits here delays none of them, and its own requests
-//! then find the queue empty. All threads of a disk share its gate.
+//! All appends wait for a commit. A sync that waits here delays only those who need that sync, and
+//! its own requests then find the queue empty. All threads of a disk share its gate.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
