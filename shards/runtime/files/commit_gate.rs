@@ -2,6 +2,7 @@
 //!
 //! All appends wait for a commit. A sync that waits here delays only those who need that sync, and
 //! its own requests then find the queue empty. All threads of a disk share its gate.
+#![allow(clippy::disallowed_types, reason = "only disk threads use this lock, and never a core")]
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -107,13 +108,15 @@ mod tests {
     use std::thread;
 
     use super::*;
+    use crate::clock::Clock;
 
     const NOW: Instant = Instant::ZERO;
 
     fn elapsed(call: impl FnOnce()) -> Duration {
-        let started = std::time::Instant::now();
+        let clock = Clock::start();
+        let started = clock.mono();
         call();
-        started.elapsed()
+        clock.mono().since(started)
     }
 
     #[test]
