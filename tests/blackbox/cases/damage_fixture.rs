@@ -1,5 +1,5 @@
 //! The directories of a controller and two brokers. Broker 1 has found a missing and a corrupt
-//! segment while broker 2 was down, and only its damage markers still tell of them.
+//! segment while broker 2 was down, and has written a damage marker for each.
 
 use std::fs;
 
