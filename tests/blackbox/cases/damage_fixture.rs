@@ -1,5 +1,8 @@
 //! The directories of a controller and two brokers. Broker 1 has found a missing and a corrupt
 //! segment while broker 2 was down, and has written a damage marker for each.
+//!
+//! Only the markers reveal the damage. A start would notice a missing first segment or a corrupt
+//! last batch by itself, so the damage is in the middle segment, before its last index entry.
 
 use std::fs;
 
@@ -13,7 +16,8 @@ const NODES: [i32; 3] = [101, 1, 2];
 /// Each topic is named after the marker that its log has on broker 1.
 const TOPICS: [&str; 2] = ["missing", "corrupt"];
 /// Records are a second apart, so a segment holds ten.
-const TOPIC_CONFIGS: [(&str, &str); 2] = [("segment.ms", "9500"), ("retention.ms", "-1")];
+const TOPIC_CONFIGS: [(&str, &str); 3] =
+    [("segment.ms", "9500"), ("retention.ms", "-1"), ("index.interval.bytes", "1")];
 const RECORDS: i64 = 30;
 
 #[test]
@@ -44,10 +48,11 @@ fn write_damage_fixture() {
     cluster.node(2).stop();
     cluster.node(1).stop();
     let logs = TOPICS.map(|topic| cluster.node(1).data().join(format!("{topic}-0")));
-    fs::remove_file(&segments(&logs[0])[0]).expect("a segment");
+    fs::remove_file(&segments(&logs[0])[1]).expect("a segment");
     let corrupt = &segments(&logs[1])[1];
     let mut bytes = fs::read(corrupt).expect("a segment");
-    *bytes.last_mut().expect("it has records") ^= 1;
+    let value = bytes.windows(8).position(|it| it == b"value-12").expect("the record");
+    bytes[value] ^= 1;
     fs::write(corrupt, bytes).expect("writing");
 
     cluster.node(1).start_and_wait();
