@@ -14,8 +14,9 @@ const BASE_DECAY_DIVISOR: u32 = 8;
 /// A disk is saturated once it has had a queue for this long, and for some time afterwards.
 const SATURATED_AFTER: Duration = Duration::from_millis(700);
 const SATURATED_FOR: Duration = Duration::from_secs(2);
-/// The range of the limit on write-back. The disk threads cannot use more.
-const REQUESTS_INITIAL: f64 = 8.0;
+/// The first write-backs are those of a node that catches up, just as it joins the ISRs.
+const REQUESTS_INITIAL: f64 = 2.0;
+/// The disk threads cannot use a higher limit on write-back.
 const REQUESTS_MAX: f64 = 192.0;
 /// With these factors, a disk under excess demand is slow in about one of five intervals.
 const DECREASE: f64 = 0.7;
@@ -280,9 +281,21 @@ mod tests {
     fn one_interval_ends_a_long_queue_of_write_backs() {
         for (ms, expected) in [(6, 5), (10, 4), (80, 1)] {
             let mut disk = Disk::default();
+            disk.latency.requests = Some(8.0);
             disk.step(ms, BUSY);
             assert_eq!(disk.limits.write_back_requests, Some(expected), "{ms} ms");
         }
+    }
+
+    #[test]
+    fn write_back_starts_without_a_queue_and_fills_a_fast_disk_within_a_second() {
+        let mut disk = Disk::default();
+        let limits = [(); 7].map(|()| {
+            disk.sample.limited_steps += 1;
+            disk.step(1, BUSY);
+            disk.limits.write_back_requests
+        });
+        assert_eq!(limits, [4, 8, 16, 32, 64, 128, 192].map(Some));
     }
 
     #[test]
