@@ -75,7 +75,8 @@ fn main() -> ExitCode {
         Command::Dist(options) => dist::run(&options),
         Command::Chart => run_ignored(&["deployment::chart_campaign::"]),
         Command::Screenshot => take_screenshot(),
-        Command::Fixtures => run_ignored(&FIXTURE_WRITERS),
+        // Beside other nodes, a broker may decide against the journal that one fixture needs.
+        Command::Fixtures => FIXTURE_WRITERS.iter().try_for_each(|it| run_ignored(&[it])),
         Command::Schemas => require_kafka().and_then(|()| schemas::run(&workspace_root())),
         Command::ConfigKeys => require_kafka().and_then(|()| config_keys::run(&workspace_root())),
         Command::Prepare => require_kafka().and_then(|()| harness::prepare_test_caches()),
