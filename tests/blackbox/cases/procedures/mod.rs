@@ -22,8 +22,9 @@ const POWER_LOSSES: &[&str] = &[
     "campaign::power_with_journals",
 ];
 
-/// The sections that only explain messages or introduce others.
-const OTHER_HEADINGS: [&str; 3] = ["Startup errors", "Log recovery", "Procedures"];
+/// The sections that only explain messages or behaviour, or introduce others.
+const OTHER_HEADINGS: [&str; 4] =
+    ["Startup errors", "Log recovery", "While a replica is damaged", "Procedures"];
 
 /// The page's headings, each with the tests that follow its instructions.
 const PROCEDURES: &[(&str, &[&str])] = &[
@@ -101,22 +102,21 @@ const PROCEDURES: &[(&str, &[&str])] = &[
     ),
 ];
 
+#[test]
+fn power_cases_cover_every_procedure() {
+    let headings = PAGE.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
+    let headings = headings.map(|it| it.1).filter(|it| !OTHER_HEADINGS.contains(it));
+    let covered = PROCEDURES.iter().filter(|it| !it.1.is_empty()).map(|it| it.0);
+    assert_eq!(Vec::from_iter(headings), Vec::from_iter(covered));
+    let mut binary = Command::new(std::env::current_exe().expect("the test binary"));
+    let listed = Running::start(binary.arg("--list")).finish().ok().stdout;
+    for case in cases() {
+        assert!(listed.lines().any(|it| it == format!("{case}: test")), "no test {case}");
+    }
+}
+
 mod campaign {
     use super::*;
-
-    #[test]
-    #[ignore = "a campaign"]
-    fn power_cases_cover_every_procedure() {
-        let headings = PAGE.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
-        let headings = headings.map(|it| it.1).filter(|it| !OTHER_HEADINGS.contains(it));
-        let covered = PROCEDURES.iter().filter(|it| !it.1.is_empty()).map(|it| it.0);
-        assert_eq!(Vec::from_iter(headings), Vec::from_iter(covered));
-        let mut binary = Command::new(std::env::current_exe().expect("the test binary"));
-        let listed = Running::start(binary.arg("--list")).finish().ok().stdout;
-        for case in cases() {
-            assert!(listed.lines().any(|it| it == format!("{case}: test")), "no test {case}");
-        }
-    }
 
     #[test]
     #[ignore = "a campaign"]
