@@ -49,6 +49,7 @@ impl Measurement {
         }
         let median = &passes[passes.len() / 2];
         let mut result = median.clone();
+        result.still_warming = passes.iter().any(|it| it.still_warming);
         let columns = median.table.iter().take(1).flat_map(BTreeMap::keys);
         for column in columns.map(|name| Some(name.as_str())).chain([None]) {
             let mut figures = Vec::from_iter(passes.iter().filter_map(|it| it.figure(column)));

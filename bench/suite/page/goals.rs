@@ -19,9 +19,9 @@ pub(in crate::suite) fn goal_table(store: &Store) -> String {
         let row = Row::by_name(goal.row);
         let (cells, range) = (table.comparison(row).join(" | "), range(store, row));
         let result = match range.map(|range| goal.bound.judge(range)) {
-            Some(Verdict::Met) => "met",
+            Some(Verdict::Met) if !has_cold_baseline(store, row) => "met",
             Some(Verdict::Missed) => "**missed**",
-            Some(Verdict::Inconclusive) => "inconclusive",
+            Some(Verdict::Met | Verdict::Inconclusive) => "inconclusive",
             None => "not judged",
         };
         let range = range.map_or(number(None), |ends| ends.map(Some).map(number).join("–"));
@@ -40,6 +40,11 @@ fn range(store: &Store, row: &Row) -> Option<[f64; 2]> {
     let [low, high] = spread(row.subject)?;
     let [baseline_low, baseline_high] = row.baseline.map_or(Some([1.0; 2]), |it| spread(it.0))?;
     Some([ratio(Some(low), Some(baseline_high))?, ratio(Some(high), Some(baseline_low))?])
+}
+
+/// A JVM that is still warming up can be several times slower, which flatters the ratio.
+fn has_cold_baseline(store: &Store, row: &Row) -> bool {
+    row.baseline.and_then(|it| stored(store, it.0)).is_some_and(|it| it.still_warming)
 }
 
 /// The machine's speed varies between runs.
@@ -98,6 +103,17 @@ mod tests {
         }
         let restarts = passes(1, &[1_900.0, 1_700.0, 1_800.0]);
         check("restart", &[restarts], "1,700–1,900 | ≤ 2,000 ms | met");
+    }
+
+    #[test]
+    fn a_goal_is_not_met_against_a_baseline_that_was_still_warming_up() {
+        let cold = |value| Measurement { still_warming: true, ..passes(1, &[value]) };
+        let kafka =
+            Measurement::median_of(&mut [passes(1, &[9.0]), passes(1, &[10.0]), cold(11.0)]);
+        for (corelane, result) in [(1.0, "inconclusive"), (8.0, "**missed**")] {
+            let results = [kafka.clone(), passes(1, &[corelane; 3])];
+            check("normal", &results, &format!("≤ 0.500 | {result}"));
+        }
     }
 
     #[test]
