@@ -15,6 +15,7 @@ use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef};
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the file system may take to report the space of removed files.
 const FREEING_TIME: Duration = Duration::from_millis(150);
+const FOUND: &str = "found truncated records that were set aside";
 
 /// It has at most one file effect in flight.
 #[derive(Debug)]
@@ -51,9 +52,12 @@ impl SetAsideRetention {
         for file in &found {
             cx.setup.shared.set_aside.set_size(&path, &file.name, Some(file.bytes));
         }
-        if !found.is_empty() {
-            let (directory, files) = (path.display(), found.len());
-            tracing::warn!(%directory, files, "found truncated records that were set aside");
+        let (directory, files) = (path.display(), found.len());
+        if found.iter().any(SetAsideFile::is_committed) {
+            tracing::warn!(%directory, files, "{FOUND}");
+        } else if files > 0 {
+            // An ordinary power loss can leave unconfirmed records.
+            tracing::info!(%directory, files, "{FOUND}");
         }
         let files = found.into_iter().map(|file| (file, now)).collect();
         let queued = VecDeque::new();

@@ -38,7 +38,12 @@ impl Recovery {
         let later = self.waiting.back().filter(|_| !walk.keeps_later);
         let (files, start) = later.map_or((&walk.files, walk.valid_bytes), |files| (files, 0));
         let previous = walk.offered.replace(files.base);
-        if previous.is_none() && !budget.is_unconfirmed() {
+        if previous.is_none() && budget.is_unconfirmed() {
+            tracing::warn!(
+                %partition, %offset,
+                "truncating records after an invalid batch; see the .unconfirmed files"
+            );
+        } else if previous.is_none() {
             tracing::error!(
                 %partition, %offset,
                 "truncating committed records after an invalid batch; see the .set-aside files"

@@ -4,6 +4,7 @@
 use sim::boundaries::{CrashCase, changes, crash_at, points};
 use sim::runner::Options;
 use sim::scenario::Scenario;
+use sim_driver::{Crash, CrashPoint, Moment, Survivors};
 
 fn crash_everywhere(case: CrashCase) {
     let changes = changes(Scenario::node, case, Options::default()).expect("without a crash");
@@ -29,6 +30,21 @@ fn a_crash_while_a_journal_is_replayed_loses_nothing() {
 #[test]
 fn a_crash_while_segments_are_rolled_loses_nothing() {
     crash_everywhere(CrashCase::Roll);
+}
+
+/// In a log with `flush.messages=1`, recovery keeps a corrupt end as an `.unconfirmed` file.
+#[test]
+fn a_partly_written_batch_causes_no_warning_at_later_starts() {
+    let (case, options) = (CrashCase::Roll, Options::default());
+    let changes = changes(Scenario::node, case, options).expect("without a crash");
+    let is_partial = |it: &CrashPoint| {
+        (it.crash, it.moment, it.survivors) == (Crash::PowerLoss, Moment::Before, Survivors::Random)
+    };
+    for point in points(&changes, true).into_iter().filter(is_partial).take(30) {
+        if let Err(violation) = crash_at(Scenario::node, case, point, options).outcome {
+            panic!("{point:?}: {violation}");
+        }
+    }
 }
 
 #[test]
