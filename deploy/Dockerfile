@@ -1,4 +1,4 @@
-# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.5.0 .
+# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.6.0-dev .
 # To package an existing binary, add --build-arg BINARY=prebuilt, and give a directory that holds
 # only the file `corelane` as the context.
 # xtask/dist/image.rs assembles the last stage without a container engine, so change both together.

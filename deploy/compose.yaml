@@ -4,7 +4,7 @@
 name: corelane
 
 x-node: &node
-  image: corelane:0.5.0
+  image: corelane:0.6.0-dev
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 2m
