@@ -2,7 +2,7 @@
 # To package an existing binary, add --build-arg BINARY=prebuilt, and give a directory that holds
 # only the file `corelane` as the context.
 # xtask/dist/image.rs assembles the last stage without a container engine, so change both together.
-ARG BUILD_IMAGE=rust:1.95.0-bookworm
+ARG BUILD_IMAGE=rust:1.100.1-bookworm
 ARG BASE_IMAGE=debian:bookworm-slim
 ARG BINARY=build
 

@@ -36,7 +36,7 @@ jobs:
     # The suite installs Debian's packages, and some tests need mounts, FUSE and io_uring.
     # The volume keeps the tests' files off overlayfs.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --ulimit nofile=1048576 --volume /tmp
     steps:
       - uses: actions/checkout@v5

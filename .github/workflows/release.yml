@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 300
     # A binary of Debian 12 also runs with RHEL 9's glibc. The training for --pgo needs io_uring.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --ulimit nofile=1048576 --volume /tmp
     steps:
       - uses: actions/checkout@v5

@@ -176,7 +176,7 @@ impl Shared {
         let now = self.clock.mono();
         let next = (now + Duration::from_secs(10)).as_nanos();
         let update = |at| (at <= now.as_nanos()).then_some(next);
-        self.warn_of_shortage_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).is_ok()
+        self.warn_of_shortage_at.try_update(Ordering::Relaxed, Ordering::Relaxed, update).is_ok()
     }
 
     #[inline]

@@ -9,10 +9,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem,
-    FopenFlags, Generation, INodeNo, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, Session, TimeOrNow, WriteFlags,
+    BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
+    FopenFlags, Generation, INodeNo, KernelConfig, LockOwner, MountOption, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, Session, SetAttr, TimeOrNow,
+    WriteFlags,
 };
 
 use crate::disk::{Attributes, Disk, NAME_BYTES_MAX};
@@ -213,7 +214,7 @@ impl FuseHandler {
         &self,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        mode: fuser::Mode,
         is_directory: bool,
     ) -> Result<FileAttr, Errno> {
         self.change(|disk| {
@@ -226,8 +227,8 @@ impl FuseHandler {
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    (mode & 0o7777) as u16
+fn permissions(mode: fuser::Mode) -> u16 {
+    mode.bits() & 0o7777
 }
 
 fn file_attr(attributes: Attributes) -> FileAttr {
@@ -282,28 +283,19 @@ impl Filesystem for FuseHandler {
         &self,
         _: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changed = self.change(|disk| {
-            if let Some(mode) = mode {
+            if let Some(mode) = changes.mode {
                 disk.set_permissions(inode.0, permissions(mode))?;
             }
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 disk.set_length(inode.0, size)?;
             }
-            match modified {
+            match changes.mtime {
                 Some(TimeOrNow::SpecificTime(timeout)) => disk.set_modified(inode.0, timeout)?,
                 Some(TimeOrNow::Now) => disk.set_modified(inode.0, SystemTime::now())?,
                 None => {}
@@ -318,8 +310,10 @@ impl Filesystem for FuseHandler {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let created = self.create(parent, name, mode & !umask, true);
@@ -331,9 +325,12 @@ impl Filesystem for FuseHandler {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let created = self.create(parent, name, mode & !umask, false);
@@ -361,6 +358,7 @@ impl Filesystem for FuseHandler {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.intersects(!RenameFlags::RENAME_NOREPLACE) {
@@ -372,7 +370,7 @@ impl Filesystem for FuseHandler {
         respond!(reply, renamed, |()| reply.ok());
     }
 
-    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let opened = self.track_handle(|disk| disk.open(inode.0));
         respond!(reply, opened, |()| { reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE) });
     }
@@ -487,14 +485,13 @@ impl Filesystem for FuseHandler {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        const FALLOC_FL_KEEP_SIZE: i32 = 1;
-        if mode & !FALLOC_FL_KEEP_SIZE != 0 {
+        if !mode.difference(FallocateFlags::FALLOC_FL_KEEP_SIZE).is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        let extends = mode & FALLOC_FL_KEEP_SIZE == 0;
+        let extends = mode.is_empty();
         let allocated = self.change(|disk| disk.allocate(inode.0, offset, length, extends));
         respond!(reply, allocated, |()| reply.ok());
     }
