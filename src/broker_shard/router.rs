@@ -147,9 +147,8 @@ impl Router {
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
             Event::Listening { token, result } => {
-                if let Some(endpoints) = self.acceptor.on_listening(cx, token, result) {
-                    self.lifecycle.register(cx, endpoints, &self.log_dirs);
-                }
+                self.acceptor.on_listening(cx, token, result);
+                self.advance_registration(cx);
             }
             Event::Resolved { token, result } => self.acceptor.on_resolved(cx, token, result),
             Event::Accepted { token, socket, peer } => {
@@ -237,7 +236,7 @@ impl Router {
         if self.publisher.has_work() {
             self.apply_changes(cx);
         }
-        self.publisher.end_of_turn();
+        self.publisher.renew_budget();
         // Everything that appends runs first, so that its records are written in this turn.
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
         if self.client.has_completions() || self.replicas.has_coordinator_work() {

@@ -109,6 +109,8 @@ pub struct FoundDirectory {
     pub clean_shutdown: bool,
     /// The broker epoch at that shutdown, if known.
     pub broker_epoch: Option<i64>,
+    /// Whether the checkpoint of the recovery points was read.
+    pub has_checkpoints: bool,
     /// The recovery points.
     pub recovery_points: SortedMap<TopicPartition, Offset>,
     /// The log start offsets that are above their first segment's base offset.
@@ -669,7 +671,10 @@ impl Directory {
     }
 
     fn take_checkpoint(&mut self, kind: CheckpointKind, text: &str) {
-        let entries = checkpoint_format::parse_offsets(text).unwrap_or_else(|bad| {
+        let entries = checkpoint_format::parse_offsets(text);
+        self.found.has_checkpoints |=
+            kind == CheckpointKind::RecoveryPoint && !text.is_empty() && entries.is_ok();
+        let entries = entries.unwrap_or_else(|bad| {
             // As in Kafka, the logs are then fully recovered, or start at their first segments.
             let file = self.path.join(kind.file_name());
             tracing::warn!(file = %file.display(), error = %bad, "ignoring unreadable checkpoint");

@@ -4,6 +4,8 @@
 mod choice;
 mod evidence;
 
+use std::sync::Arc;
+
 use base::{Duration, Instant, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
 use metadata::{Image, Partition, Topic, VersionedRecord};
 use protocol::replica_logs::{LogReport, OfflinePartition, PartitionId, ReplicaState};
@@ -91,7 +93,10 @@ impl OfflinePartitions {
             }
         }
         let has_fewer_topics = image.topics().len() < before.topics().len();
-        if has_fewer_topics || !image.brokers().changes_since(before.brokers()).is_empty() {
+        if has_fewer_topics
+            || !image.brokers().changes_since(before.brokers()).is_empty()
+            || !Arc::ptr_eq(image.stored_damage(), before.stored_damage())
+        {
             self.silent
                 .retain(|it| image.broker(it.broker).is_some_and(|now| now.epoch == it.epoch));
             self.reconsider();
@@ -243,7 +248,7 @@ impl OfflinePartitions {
         let mut replicas = self.replicas(id)?;
         replicas.retain(|it| it.state != ReplicaState::Absent);
         if let [only] = &replicas[..] {
-            return Some(only.id);
+            return self.image.broker(only.id).filter(|it| it.is_active()).map(|it| it.id);
         }
         let is_overdue =
             self.entries.get(&id)?.loading_since.is_some_and(|it| it + self.timeout <= now);

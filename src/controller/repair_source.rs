@@ -17,7 +17,7 @@ pub(crate) fn repair_source(
     remaining_isr: &[NodeId],
     removed: &[NodeId],
 ) -> Option<NodeId> {
-    // A restarted replica can join the ISR before the report on its log has arrived.
+    // A restarted replica joins the ISR before it has looked for missing segments.
     let is_in_doubt = |replica: &NodeId| {
         image
             .damage_report(*replica)

@@ -316,7 +316,9 @@ pub struct LogDirectory {
     pub summaries: Arc<SortedMap<TopicPartition, Bytes>>,
     /// Its future logs.
     pub futures: Vec<FoundFuture>,
-    /// The checkpointed recovery points of logs that are missing.
+    /// Whether it has checkpoint files. Without them, nothing tells which logs it has had.
+    pub has_checkpoints: bool,
+    /// The recovery points of logs that a checkpoint lists, and that are missing.
     pub missing: Map<TopicPartition, Offset>,
 }
 
@@ -330,6 +332,7 @@ impl LogDirectory {
             logs: Map::default(),
             summaries: Arc::default(),
             futures: Vec::new(),
+            has_checkpoints: self.has_checkpoints,
             missing: Map::default(),
         }
     }

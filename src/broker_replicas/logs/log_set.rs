@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{
-    Duration, Instant, Map, Now, Offset, RecentMap, SortedMap, SortedSet, Timers, Token,
-    TopicPartition,
+    Instant, Map, Now, Offset, RecentMap, SortedMap, SortedSet, Timers, Token, TopicPartition,
 };
 use bytes::Bytes;
 use commitlog::{CopyKind, CopyRoom, CopySpace, WriteQueues};
@@ -22,6 +21,7 @@ use super::scheduler::{DirtyBudget, Scheduler};
 use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
 use crate::setup::Setup;
+use crate::topics::is_internal;
 
 /// Partitions of one shard.
 const PARTITIONS_MAX: usize = 1 << 20;
@@ -31,10 +31,6 @@ const EXTRA_LOGS_MAX: usize = 1 << 16;
 const TIMERS_PER_TURN: Tunable = Tunable::new("log timers", 1, 64);
 /// Logs that stop waiting for the disk in one turn. Each then has a write.
 const RESUMED_PER_TURN: Tunable = Tunable::new("resumed logs", 1, 256);
-/// How long requests wait for a log while logs queue to be opened.
-const QUEUED_OPENING_WAIT: Duration = Duration::from_millis(50);
-/// How long they wait for it otherwise. Only a struggling disk takes so long.
-const OPENING_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The log of a partition that is assigned to this shard.
 #[derive(Debug)]
@@ -47,6 +43,8 @@ pub struct NewLog {
     pub path: PathBuf,
     pub config: Arc<PartitionConfig>,
     pub stored: StoredLog,
+    /// Whether an absent log is known never to have existed, so that no record is lost with it.
+    pub is_new: bool,
     /// See [`Log::use_summary`].
     pub summary: Option<Bytes>,
 }
@@ -70,9 +68,6 @@ pub struct LogSet {
 
     /// Current logs that are opening, truncating or paused.
     loading: SortedSet<Token>,
-    /// The logs that can become overdue, with the time at which each began to open. The first is
-    /// still opening.
-    awaited: VecDeque<(Token, Instant)>,
     /// By log directory: the logs and future replicas that were opened from existing files.
     opened_existing: SortedMap<u16, usize>,
     /// False while the topic configs may be older than the logs.
@@ -133,7 +128,6 @@ impl LogSet {
             current: RecentMap::default(),
 
             loading: SortedSet::new(),
-            awaited: VecDeque::new(),
             opened_existing: SortedMap::new(),
             are_configs_current: false,
             unsynced: VecDeque::new(),
@@ -153,7 +147,9 @@ impl LogSet {
 
     /// Starts to open or create the current log of a partition.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
-        let NewLog { key, name, directory, path, config, stored, summary } = new;
+        let NewLog { key, name, directory, path, config, stored, is_new, summary } = new;
+        // Coordinators need their logs without asking for them.
+        let is_awaited = is_internal(&name.topic);
         let params = LogParams {
             directory: path,
             config: self.log_config(&config, &name),
@@ -177,11 +173,41 @@ impl LogSet {
             StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),
             StoredLog::Offline => {}
         }
+        if is_new {
+            self[token].set_intact();
+        }
+        if is_awaited {
+            self.hasten(token);
+        }
         self.start_opening(cx);
         self.make_current(token);
-        self.awaited.push_back((token, cx.now.mono));
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
+    }
+
+    /// Creates the log ahead of those that nobody waits for, unless it exists.
+    #[cold]
+    pub(crate) fn hasten(&mut self, token: Token) {
+        if self[token].is_unused() {
+            self[token].set_awaited();
+            self.scheduler.creations.hasten(self[token].directory(), token);
+        }
+    }
+
+    /// Returns whether the log's creation had not begun, so that it will never have files.
+    pub(super) fn cancel_creation(&mut self, token: Token) -> bool {
+        self[token].is_being_created()
+            && self.scheduler.creations.cancel(self[token].directory(), token)
+    }
+
+    /// While creations are held, new logs only queue.
+    pub fn hold_creations(&mut self, are_held: bool) {
+        self.scheduler.holds_creations = are_held;
+    }
+
+    /// Whether a log that was found at startup is still opening, and does not wait for space.
+    pub fn is_recovering(&self) -> bool {
+        self.scheduler.recoveries.logs().any(|it| self.get(it).is_some_and(ManagedLog::is_opening))
     }
 
     /// Returns whether its partition had no current log.
@@ -238,7 +264,7 @@ impl LogSet {
         log.is_current
     }
 
-    pub fn is_any_loading(&self) -> bool {
+    pub(crate) fn is_any_loading(&self) -> bool {
         !self.loading.is_empty()
     }
 
@@ -277,16 +303,6 @@ impl LogSet {
             self.loading.insert(token);
         } else {
             self.loading.remove(&token);
-            self.forget_opened();
-        }
-    }
-
-    fn forget_opened(&mut self) {
-        while let Some(&(token, _)) = self.awaited.front()
-            && (!self.loading.contains(&token)
-                || self.get(token).is_none_or(ManagedLog::has_opened))
-        {
-            self.awaited.pop_front();
         }
     }
 
@@ -522,9 +538,7 @@ impl LogSet {
             log.is_writing_back()
         });
         if !self.scheduler.creations.is_empty() || !self.scheduler.recoveries.is_empty() {
-            let is_opening = |token| {
-                self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading())
-            };
+            let is_opening = |token| self.logs.get(token).is_some_and(ManagedLog::is_opening);
             self.scheduler.creations.retain_running(is_opening);
             self.scheduler.recoveries.retain_running(is_opening);
             self.start_opening(cx);
@@ -618,11 +632,10 @@ impl LogSet {
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.timers.next_at(), self.next_overdue().map(|(_, at)| at)])
+        self.timers.next_at()
     }
 
-    /// Passes each log that has become [overdue](ManagedLog::is_overdue) to `on_overdue`.
-    pub(super) fn on_time(&mut self, cx: &mut Context<'_>, mut on_overdue: impl FnMut(Token)) {
+    pub(super) fn on_time(&mut self, cx: &mut Context<'_>) {
         for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
             let Some(timer) = self.timers.expired(cx.now.mono) else { break };
             match timer {
@@ -641,23 +654,6 @@ impl LogSet {
                 Timer::Flush(_) | Timer::Resume => {}
             }
         }
-        for _ in 0..TIMERS_PER_TURN.count(self.tuning) {
-            let Some((token, _)) = self.next_overdue().filter(|it| it.1 <= cx.now.mono) else {
-                break;
-            };
-            self[token].set_overdue();
-            on_overdue(token);
-            self.awaited.pop_front();
-            self.forget_opened();
-        }
-    }
-
-    #[inline]
-    fn next_overdue(&self) -> Option<(Token, Instant)> {
-        let &(token, since) = self.awaited.front()?;
-        let has_queue =
-            self.scheduler.creations.has_waiting() || self.scheduler.recoveries.has_waiting();
-        Some((token, since + if has_queue { QUEUED_OPENING_WAIT } else { OPENING_WAIT_MAX }))
     }
 
     fn set_timer(&mut self, token: Token) {
@@ -794,11 +790,6 @@ impl LogSet {
             log.dirty_bytes(),
             log.is_writing_back(),
         );
-    }
-
-    /// Whether the replicas in this log's directory should not join ISRs yet.
-    pub(crate) fn delays_joining(&self, token: Token) -> bool {
-        self.scheduler.delays_joining(self[token].directory())
     }
 
     /// Counts an append to a replica that is outside the ISR.

@@ -77,7 +77,8 @@ pub struct ManagedLog {
     /// `None` once the log has opened.
     stored: Option<StoredLog>,
     integrity: Integrity,
-    is_overdue: bool,
+    /// Whether something waits for the log to be created.
+    is_awaited: bool,
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
     stale_checkpoint: Offset,
@@ -157,7 +158,7 @@ impl ManagedLog {
             ack_limit: None,
             is_current: false,
             is_paused: false,
-            is_overdue: false,
+            is_awaited: false,
             truncation: None,
             lost_end: None,
             unconfirmed_end: Offset(0),
@@ -225,14 +226,23 @@ impl ManagedLog {
             || (self.state() == LogState::Opening && !self.waits_for_space())
     }
 
-    /// Whether it has been opening for so long that requests get an error instead of waiting. Their
-    /// responses would delay those for other partitions on the same connections.
-    pub(crate) fn is_overdue(&self) -> bool {
-        self.is_overdue && !self.has_opened()
+    /// Whether it is queued or opening for the first time, and does not wait for space.
+    pub(super) fn is_opening(&self) -> bool {
+        !self.has_opened() && self.is_loading()
     }
 
-    pub(super) fn set_overdue(&mut self) {
-        self.is_overdue = true;
+    /// Whether it is opening without existing files, and so is known to be empty.
+    pub(crate) fn is_being_created(&self) -> bool {
+        self.stored == Some(StoredLog::Absent) && self.is_loading()
+    }
+
+    /// Whether it is being created, and nothing waits for that yet.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.is_being_created() && !self.is_awaited
+    }
+
+    pub(super) fn set_awaited(&mut self) {
+        self.is_awaited = true;
     }
 
     /// Whether a future replica is about to replace the log.
@@ -304,6 +314,11 @@ impl ManagedLog {
         self.integrity
     }
 
+    /// For a log that has never existed. Any other that has to be created counts as lost.
+    pub(super) fn set_intact(&mut self) {
+        self.integrity = Integrity::Intact;
+    }
+
     /// Lets the recovery that has just begun keep the batches that it truncates from a damaged log.
     pub(super) fn set_corrupt_aside(&mut self, files: &SetAsideFiles) {
         if let Some(StoredLog::Existing(_, high_watermark)) = self.stored {
@@ -311,7 +326,7 @@ impl ManagedLog {
         }
     }
 
-    /// Takes the findings of recovery, before [`Self::on_opened`]. A new log counts as lost.
+    /// Takes the findings of recovery, before [`Self::on_opened`].
     pub(super) fn judge_integrity(&mut self, cases: Cases) {
         let Some(StoredLog::Existing(found, high_watermark)) = self.stored else { return };
         let has = |any: &[Case]| any.iter().any(|case| cases.contains(*case));

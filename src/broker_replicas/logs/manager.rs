@@ -36,7 +36,7 @@ use crate::setup::Setup;
 #[derive(Clone, Copy, Debug)]
 pub enum LogUpdate {
     Opened,
-    /// Opening waits for disk space, or is overdue.
+    /// Opening waits for disk space.
     OpenDelayed,
     /// More is written or synced.
     Flushed,
@@ -293,13 +293,17 @@ impl LogManager {
     /// Deletes a log and its future replica, as the metadata at `offset` demands.
     pub(crate) fn delete(&mut self, cx: &mut Context<'_>, token: Token, offset: Offset, id: Uuid) {
         self.logs.retire(token);
-        let source = (self.logs[token].state() != LogState::Failed).then_some(token);
+        let has_files = !self.logs.cancel_creation(token);
+        let source = (has_files && self.logs[token].state() != LogState::Failed).then_some(token);
         let future = self.futures.on_source_deleted(cx, &mut self.logs, token);
         for log in source.into_iter().chain(future) {
             self.deleting.insert(log, offset);
             self.deletion_order.insert((offset, log));
         }
-        self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects));
+        match has_files {
+            true => self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects)),
+            false => self.logs.discard(token),
+        }
         self.updates.push_back((token, LogUpdate::Deleted));
     }
 
@@ -578,7 +582,7 @@ impl LogManager {
         }
         self.retention.advance(cx, &mut self.logs);
         self.checkpoints.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
-        self.logs.on_time(cx, |token| self.updates.push_back((token, LogUpdate::OpenDelayed)));
+        self.logs.on_time(cx);
         self.futures.on_time(cx.now.mono);
     }
 
@@ -767,14 +771,14 @@ impl LogManager {
 
     fn on_opened(&mut self, cx: &Context<'_>, token: Token, cases: Cases) {
         self.logs.set_loading(token, false);
+        self.logs[token].judge_integrity(cases);
+        self.logs[token].on_opened();
         self.recovered += u32::from(cases.contains(Case::Unflushed));
-        if !self.logs.is_any_loading() && self.recovered > 0 {
+        if self.recovered > 0 && !self.logs.is_recovering() {
             let (logs, shard) = (std::mem::take(&mut self.recovered), cx.setup.shard.0);
             tracing::info!(logs, shard, "recovered unflushed segments after an unclean shutdown");
         }
-        let log = &mut self.logs[token];
-        log.judge_integrity(cases);
-        log.on_opened();
+        let log = &self.logs[token];
         self.events.push(ReplicaEvent::Opened(log.key(), log.directory()));
         self.updates.push_back((token, LogUpdate::Opened));
     }

@@ -109,7 +109,10 @@ impl LeaderAppender {
         batch: ClientBatch,
     ) -> PartState {
         let log = &logs[token];
-        if log.is_loading() || self.queues.contains_key(&token) {
+        if log.is_loading() {
+            self.enqueue(token, batch);
+            logs.hasten(token);
+        } else if self.queues.contains_key(&token) {
             self.enqueue(token, batch);
         } else if log.has_seal_backlog() {
             self.enqueue(token, batch);

@@ -164,16 +164,8 @@ pub(super) fn fetch_position(
 ) -> Option<FollowerPosition> {
     let is_ready = takes_records(logs, partition, token)
         && !waits_for_disk(logs, partition, token)
-        && !(partition.may_stay_behind() && should_join_later(logs, partition, token));
+        && !(partition.may_stay_behind() && logs[token].is_held_back());
     is_ready.then(|| position_at(logs, partition, token, logs[token].end_offset()))
-}
-
-/// Whether a follower that its partition can do without should stay outside the ISR for now.
-/// Recoveries fill the disk's queue, and producers would wait in it.
-#[cold]
-fn should_join_later(logs: &LogSet, partition: &Partition, token: Token) -> bool {
-    let log = &logs[token];
-    log.is_held_back() || (logs.delays_joining(token) && !partition.has_caught_up(log))
 }
 
 #[inline(always)]
@@ -196,11 +188,12 @@ pub(super) fn position_at(
     }
 }
 
-/// Whether records that have arrived can be appended.
+/// Whether a response is applied. An in-sync follower also fetches while its log waits to be
+/// created, because only the first records show that producers wait for it.
 #[inline(always)]
 pub(super) fn takes_records(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
-    may_fetch(logs, partition, token)
+    (may_fetch(logs, partition, token) || (log.is_unused() && partition.is_in_sync()))
         && partition.is_follower()
         && !log.is_paused()
         && !log.is_truncating()

@@ -46,7 +46,6 @@ pub(super) fn collect(
 #[cold]
 pub(super) fn damage(logs: &mut LogSet, partitions: &Partitions) -> Option<Box<DamageReport>> {
     let mut report = DamageReport::default();
-    report.is_starting = logs.is_any_loading();
     for token in logs.reportable() {
         let (log, key) = (&logs[token], logs[token].key());
         if !partitions.get(token).is_some_and(|it| it.is_replicated()) {

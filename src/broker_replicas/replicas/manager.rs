@@ -12,10 +12,11 @@ mod tier_logs;
 mod verification;
 mod wake_ups;
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use base::{Instant, Offset, Random, Token, TopicId, Uuid};
-use commitlog::{Checkpoints, LogState};
+use commitlog::Checkpoints;
 use io_api::FileOutcome;
 use protocol::ErrorCode;
 use shard_messages::{
@@ -43,7 +44,7 @@ use super::operations::{Operations, Slice, delete_records};
 use super::partition::Drain;
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
-use super::read::Reader;
+use super::read::{Reader, needs_no_files};
 use super::recent_pause::RecentPause;
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
@@ -144,6 +145,7 @@ impl ReplicaManager {
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
             Request::LogReports(query) => {
+                self.await_logs(query.wanted.iter().map(|(key, _)| *key));
                 let reports = log_reports::collect(self.logs(), &self.partitions, *query);
                 cx.reply(from, Reply::LogReports(reports));
             }
@@ -382,10 +384,10 @@ impl ReplicaManager {
         mut params: FetchParams,
         mut lookups: Lookups,
     ) {
-        let keys = params.partitions.iter().map(|part| part.key);
-        let moved = self.diversion.blocks_fetch(from.shard, keys.clone());
+        let (parts, is_follower) = (params.partitions.iter(), params.mode.follower.is_some());
+        let moved = self.diversion.blocks_fetch(from.shard, parts.clone().map(|part| part.key));
         if let Some(on) =
-            moved.or_else(|| self.first_blocking_fetch(keys, params.mode.follower.is_some()))
+            moved.or_else(|| self.await_logs(awaited_by_fetch(self.logs(), parts, is_follower)))
         {
             return self.deferred.add(cx, on, Retry::Fetch(from, params, lookups));
         }
@@ -416,8 +418,9 @@ impl ReplicaManager {
 
     fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
         if self.logs().is_any_loading()
-            && let keys = self.subscriptions.active(id).map(|part| part.key)
-            && let Some(on) = self.first_blocking_fetch(keys, self.subscriptions.is_of_follower(id))
+            && let is_follower = self.subscriptions.is_of_follower(id)
+            && let keys = awaited_by_fetch(self.logs(), self.subscriptions.active(id), is_follower)
+            && let Some(on) = self.await_logs(keys)
         {
             return self.subscriptions.block(id, on);
         }
@@ -457,7 +460,7 @@ impl ReplicaManager {
         from: Requester,
         operations: Vec<(PartitionKey, Operation)>,
     ) {
-        if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
+        if let Some(on) = self.await_logs(operations.iter().map(|(key, _)| *key)) {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
         }
         let slice = self.operations.add(cx, from, operations);
@@ -479,27 +482,21 @@ impl ReplicaManager {
         }
     }
 
-    fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
-        let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
-        let will_load_soon = |it: &Token| {
-            let log = &logs[*it];
-            log.is_loading() && !log.waits_for_space() && !log.is_overdue()
-        };
-        let token = keys.filter_map(|key| logs.find(key)).find(will_load_soon)?;
-        Some((token, Blocker::Loading))
-    }
-
-    /// A follower has one Fetch in flight for all its partitions, and producers wait for it. So it
-    /// gets an error for a log that is opening, which can take seconds.
-    fn first_blocking_fetch(
-        &self,
-        keys: impl Iterator<Item = PartitionKey>,
-        is_follower: bool,
+    /// Returns the first of these logs that is loading, and hastens those that are being created.
+    fn await_logs(
+        &mut self,
+        keys: impl IntoIterator<Item = PartitionKey>,
     ) -> Option<(Token, Blocker)> {
-        let logs = self.logs();
-        let is_opening =
-            |key| logs.find(key).is_some_and(|it| logs[it].state() == LogState::Opening);
-        self.first_loading(keys.filter(|key| !(is_follower && is_opening(*key))))
+        let logs = Some(self.storage.logs_mut()).filter(|logs| logs.is_any_loading())?;
+        let mut first = None;
+        for key in keys {
+            let will_load = |it: &Token| logs[*it].is_loading() && !logs[*it].waits_for_space();
+            if let Some(token) = logs.find(key).filter(will_load) {
+                logs.hasten(token);
+                first.get_or_insert((token, Blocker::Loading));
+            }
+        }
+        first
     }
 
     /// Retries the work that has waited for `gone`. `None` stands for every blocker.
@@ -548,6 +545,24 @@ impl ReplicaManager {
             });
         }
     }
+}
+
+/// The partitions whose logs a fetch has to wait for. A follower has one Fetch in flight for all
+/// its partitions, and producers wait for it, so it gets an error for a log that is truncating.
+fn awaited_by_fetch(
+    logs: &LogSet,
+    parts: impl Iterator<Item = impl Borrow<FetchPartition>>,
+    is_follower: bool,
+) -> Vec<PartitionKey> {
+    if !logs.is_any_loading() {
+        return Vec::new();
+    }
+    let must_wait = |part: &FetchPartition| {
+        logs.find(part.key).map(|token| &logs[token]).is_some_and(|log| {
+            log.is_loading() && !needs_no_files(log, part) && !(is_follower && log.is_truncating())
+        })
+    };
+    parts.filter(|part| must_wait(part.borrow())).map(|part| part.borrow().key).collect()
 }
 
 /// Log updates.

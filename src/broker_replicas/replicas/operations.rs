@@ -124,7 +124,7 @@ impl Operations {
         partitions: &mut Partitions,
         (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
-        // The request has waited for loading logs, unless they lack space or are overdue.
+        // The request has waited for loading logs, but one may have begun to load since.
         let result =
             if logs.is_any_loading() && logs.find(key).is_some_and(|it| logs[it].is_loading()) {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)

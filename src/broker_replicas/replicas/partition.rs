@@ -286,7 +286,6 @@ impl Partition {
     pub(super) fn check_leader(&self, log: &ManagedLog) -> Result<(), ErrorCode> {
         match log.state() {
             LogState::Opening if log.waits_for_space() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-            LogState::Opening if log.is_overdue() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             LogState::Open | LogState::Opening if self.is_leader => Ok(()),
             LogState::Failed => Err(ErrorCode::KAFKA_STORAGE_ERROR),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -296,7 +295,10 @@ impl Partition {
     /// Checks that this replica serves reads, as the leader or as a follower.
     #[inline(always)]
     pub(super) fn check_replica(&self, log: &ManagedLog) -> Result<(), ErrorCode> {
-        if self.is_follower() && log.is_open() { Ok(()) } else { self.check_leader(log) }
+        match self.is_follower() && (log.is_open() || log.is_being_created()) {
+            true => Ok(()),
+            false => self.check_leader(log),
+        }
     }
 
     /// Checks the current leader epoch of a request (KIP-320).

@@ -109,6 +109,9 @@ impl Reader {
             fetched.readiness = Readiness::IMMEDIATE;
             return Ok(());
         }
+        if log.state() == LogState::Opening {
+            return Ok(());
+        }
         let request = |up_to| read_request(mode, part, budget, up_to);
         let Some(follower) = mode.follower else {
             let request = request(log.readable_end(mode.read_committed));
@@ -286,6 +289,13 @@ pub(super) fn diverging_epoch(
     Ok((epoch < part.last_epoch || end < part.offset).then_some((epoch, end)))
 }
 
+/// Whether the fetch starts at the beginning of a log that is being created. Its empty result is
+/// known, so it need not delay the other partitions of its request.
+#[cold]
+pub(super) fn needs_no_files(log: &ManagedLog, part: &FetchPartition) -> bool {
+    log.is_being_created() && part.offset == Offset(0) && part.last_epoch == LeaderEpoch::NONE
+}
+
 /// Checks that this replica may serve the partition, and if so fills in all but the records.
 #[inline(always)]
 fn validate(
@@ -303,7 +313,7 @@ fn validate(
     }
     partition.count_work(0);
     partition.check_leader_epoch(part.leader_epoch)?;
-    if log.is_truncating() || log.state() == LogState::Opening {
+    if log.is_truncating() || (log.state() == LogState::Opening && !needs_no_files(log, part)) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     if let Some(follower) = mode.follower

@@ -24,7 +24,7 @@ enum State {
 #[derive(Debug)]
 pub struct Acceptor {
     state: State,
-    /// Present while the acceptor is listening.
+    /// Present from the start until the acceptor stops listening.
     config: Option<ConnectionConfig>,
     listeners: Listeners,
     gate: ConnectionGate,
@@ -45,14 +45,24 @@ impl Acceptor {
         }
     }
 
-    /// Binds every listener, if this is the primary shard.
-    pub fn listen(&mut self, cx: &mut Context<'_>) {
+    /// Reads the listeners and limits from the metadata, if this is the primary shard.
+    pub fn start(&mut self, cx: &mut Context<'_>) {
         if cx.setup.is_primary() {
             let config = ConnectionConfig::new(&cx.setup.config, cx.setup.connections_max);
             let config = self.config.insert(config);
             config.update(cx.image.expect("the metadata is loaded"));
             self.reconfigure(cx);
         }
+    }
+
+    /// The endpoints to register, once, when all their ports are known.
+    pub fn take_endpoints(&mut self, setup: &Setup) -> Option<Vec<Endpoint>> {
+        self.config.as_ref().and_then(|_| self.listeners.take_endpoints(setup))
+    }
+
+    /// Binds the listeners. Returns whether all those of the file are bound.
+    pub fn listen(&mut self, cx: &mut Context<'_>) -> bool {
+        self.listeners.listen(cx)
     }
 
     /// Applies changes of the listeners and the connection limits.
@@ -87,14 +97,14 @@ impl Acceptor {
         self.hand_over(cx);
     }
 
-    /// Takes the result of a bind. Returns the endpoints when the last listener is bound.
+    /// Takes the result of a bind.
     pub fn on_listening(
         &mut self,
         cx: &mut Context<'_>,
         token: Token,
         result: IoResult<SocketAddr>,
-    ) -> Option<Vec<Endpoint>> {
-        self.listeners.on_listening(cx, number_of(token), result)
+    ) {
+        self.listeners.on_listening(cx, number_of(token), result);
     }
 
     /// Starts handing over connections, beginning with the held ones.
@@ -206,7 +216,7 @@ mod tests {
         let mut fixture = Fixture::new("");
         fixture.setup.connections_max = Some(2_024);
         let mut acceptor = Acceptor::new(&fixture.setup);
-        acceptor.listen(&mut fixture.cx());
+        acceptor.start(&mut fixture.cx());
         fixture.effects.drain();
         let peer = ([127, 0, 0, 1], 1).into();
         for bits in 0..=2_024 {
@@ -233,9 +243,10 @@ mod tests {
     fn the_bound_port_is_advertised() {
         let mut fixture = Fixture::new("");
         let mut acceptor = Acceptor::new(&fixture.setup);
-        acceptor.listen(&mut fixture.cx());
+        acceptor.start(&mut fixture.cx());
         let bound = Ok(([127, 0, 0, 1], 4711).into());
-        let endpoints = acceptor.on_listening(&mut fixture.cx(), LISTENER, bound);
+        acceptor.on_listening(&mut fixture.cx(), LISTENER, bound);
+        let endpoints = acceptor.take_endpoints(&fixture.setup);
         assert_eq!(endpoints.expect("the only listener is bound")[0].port, 4711);
     }
 }

@@ -3,7 +3,7 @@
 //! | Stage | Activity | Ends when |
 //! |---|---|---|
 //! | `Loading` | the metadata log is read, then the log directories | stray logs are renamed |
-//! | `Registering` | logs and listeners open | the controller has unfenced the broker |
+//! | `Registering` | logs open | the broker is unfenced, and its listeners are bound |
 //! | `Running` | | the controller has approved the shutdown |
 //! | `ClosingLogs` | every log is synced and trimmed | every log has closed or failed |
 //! | `Checkpointing` | the final checkpoints are written | they are durable |
@@ -13,6 +13,7 @@
 
 use base::{ShardId, Token, Uuid};
 use broker_replicas::context::Context;
+use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
 use io_api::Effect;
 use shard_messages::{Endpoint, QuorumRequest, Request};
@@ -37,6 +38,8 @@ pub struct Lifecycle {
     stage: Stage,
     is_shutdown_requested: bool,
     broker_epoch: Option<i64>,
+    /// The quorum shard's request for the damaged logs, which waits until all logs are open.
+    damage_request: Option<Requester>,
     /// The directories that heartbeats currently report as failed and as cordoned, and whether they
     /// ask for fencing.
     reported_directories: (Vec<Uuid>, Vec<Uuid>, bool),
@@ -78,7 +81,16 @@ impl Lifecycle {
         self.enter(if setup.is_primary() { Stage::Registering } else { Stage::Running });
     }
 
-    /// Registers the broker, whose listeners are all bound.
+    pub fn on_damage_request(&mut self, from: Requester) {
+        self.damage_request = Some(from);
+    }
+
+    /// The waiting request, unless the shard has yet to begin opening its logs.
+    pub fn take_damage_request(&mut self) -> Option<Requester> {
+        self.damage_request.take_if(|_| self.stage != Stage::Loading)
+    }
+
+    /// Registers the broker, which stays fenced until its logs are open.
     pub fn register(&self, cx: &mut Context<'_>, endpoints: Vec<Endpoint>, dirs: &LogDirs) {
         let (previous_epoch, directories) = (dirs.previous_broker_epoch(), dirs.online_ids());
         cx.request_quorum(QuorumRequest::BrokerReady { endpoints, previous_epoch, directories });
@@ -92,19 +104,19 @@ impl Lifecycle {
         }
     }
 
-    /// Returns true once, when the broker is registered and the image shows it as unfenced. The
-    /// controller's response and the image arrive in either order.
-    pub fn try_run(&mut self, cx: &Context<'_>) -> bool {
-        let (Stage::Registering, Some(broker_epoch)) = (self.stage, self.broker_epoch) else {
-            return false;
-        };
-        let broker = cx.image.and_then(|image| image.broker(cx.setup.node));
-        if broker.is_none_or(|broker| broker.fenced) {
-            return false;
-        }
+    /// Whether the broker is registered and the image shows it as unfenced, but it does not run
+    /// yet. The controller's response and the image arrive in either order.
+    pub fn may_run(&self, cx: &Context<'_>) -> bool {
+        self.stage == Stage::Registering
+            && self.broker_epoch.is_some()
+            && cx.image.and_then(|image| image.broker(cx.setup.node)).is_some_and(|it| !it.fenced)
+    }
+
+    /// The broker begins to serve clients.
+    pub fn run(&mut self, setup: &Setup) {
         self.enter(Stage::Running);
-        tracing::info!(node = %cx.setup.node, broker_epoch, "the broker is running");
-        true
+        let (node, broker_epoch) = (setup.node, self.broker_epoch());
+        tracing::info!(%node, broker_epoch, "the broker is running");
     }
 
     /// Updates what heartbeats report about the log directories.

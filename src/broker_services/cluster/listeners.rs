@@ -11,7 +11,7 @@ use io_api::{IoErrorKind, IoResult, SocketEffect};
 use metadata::SecurityProtocol;
 use network::Bound;
 use sasl::ListenerSasl;
-use shard_messages::{ConnectionNotice, Endpoint, Request};
+use shard_messages::{ConnectionNotice, Endpoint, ListenerSetup, Request};
 
 #[derive(Debug)]
 struct Slot {
@@ -40,6 +40,9 @@ pub(super) struct Listeners {
     numbers: std::ops::Range<u16>,
     /// Listeners whose address was in use.
     retries: Timers<u16>,
+    /// Until the broker can serve, its ports stay closed so that clients turn to other brokers.
+    /// Only a port that the kernel chooses has to be bound before the registration.
+    may_bind: bool,
     is_registered: bool,
 }
 
@@ -53,6 +56,7 @@ impl Listeners {
             slots: slots.collect::<SortedMap<_, _>>(),
             numbers,
             retries: Timers::default(),
+            may_bind: setup.listeners.iter().any(|it| it.advertised_port.is_none()),
             is_registered: false,
         }
     }
@@ -145,7 +149,10 @@ impl Listeners {
 
     fn bind(&mut self, cx: &mut Context<'_>, number: u16) {
         let Some(slot) = self.slots.get_mut(&number) else { return };
-        let Some(address) = slot.address.filter(|_| slot.unaware_shards == 0) else { return };
+        let Some(address) = slot.address.filter(|_| self.may_bind && slot.unaware_shards == 0)
+        else {
+            return;
+        };
         slot.first_bind_at.get_or_insert(cx.now.mono);
         cx.effects.socket(SocketEffect::Listen {
             token: token_of(number),
@@ -155,20 +162,27 @@ impl Listeners {
         });
     }
 
-    /// Takes the result of a bind. Returns the endpoints to register once, when all listeners of
-    /// the file are bound.
+    /// Binds the listeners. Returns whether all those of the file are bound.
+    pub(super) fn listen(&mut self, cx: &mut Context<'_>) -> bool {
+        if !std::mem::replace(&mut self.may_bind, true) {
+            Vec::from_iter(self.slots.keys().copied()).into_iter().for_each(|it| self.bind(cx, it));
+        }
+        self.of_file(cx.setup).all(|(_, slot)| slot.bound_port.is_some())
+    }
+
+    /// Takes the result of a bind.
     pub(super) fn on_listening(
         &mut self,
         cx: &mut Context<'_>,
         number: u16,
         result: IoResult<SocketAddr>,
-    ) -> Option<Vec<Endpoint>> {
-        let slot = self.slots.get_mut(&number)?;
-        let address = slot.address?;
+    ) {
+        let Some(slot) = self.slots.get_mut(&number) else { return };
+        let Some((address, first_bind_at)) = slot.address.zip(slot.first_bind_at) else { return };
         let may_lack_ipv6 = address.ip() == Ipv6Addr::UNSPECIFIED
             && result.as_ref().is_err_and(|error| error.kind != IoErrorKind::AddressInUse);
         let listener = slot.name.escape_debug();
-        match network::bound(cx.now.mono, slot.first_bind_at?, address, result) {
+        match network::bound(cx.now.mono, first_bind_at, address, result) {
             Bound::At(address) => {
                 tracing::info!(%listener, %address, "listening");
                 slot.bound_port = Some(address.port());
@@ -186,23 +200,31 @@ impl Listeners {
             }
             Bound::Refused(error) => self.give_up(number, &error),
         }
-        let endpoints = self.endpoints(cx.setup)?;
-        (!std::mem::replace(&mut self.is_registered, true)).then_some(endpoints)
     }
 
-    fn endpoints(&self, setup: &Setup) -> Option<Vec<Endpoint>> {
-        let slots = self.slots.iter();
-        let of_file =
-            slots.map_while(|(at, slot)| Some((setup.listeners.get(*at as usize)?, slot)));
-        let endpoints = of_file.map(|(listener, slot)| {
+    /// The endpoints to register, once, when the ports of all listeners of the file are known.
+    pub(super) fn take_endpoints(&mut self, setup: &Setup) -> Option<Vec<Endpoint>> {
+        if self.is_registered {
+            return None;
+        }
+        let endpoints = self.of_file(setup).map(|(listener, slot)| {
             Some(Endpoint {
                 name: Arc::clone(&listener.name),
                 host: Arc::clone(&listener.advertised_host),
-                port: listener.advertised_port.unwrap_or(slot.bound_port?),
+                port: listener.advertised_port.or(slot.bound_port)?,
                 security_protocol: listener.security_protocol,
             })
         });
-        endpoints.collect()
+        let endpoints = endpoints.collect::<Option<_>>()?;
+        self.is_registered = true;
+        Some(endpoints)
+    }
+
+    fn of_file<'a>(
+        &'a self,
+        setup: &'a Setup,
+    ) -> impl Iterator<Item = (&'a ListenerSetup, &'a Slot)> {
+        self.slots.iter().map_while(|(at, slot)| Some((setup.listeners.get(*at as usize)?, slot)))
     }
 
     /// Closes the listening sockets, but not their connections.

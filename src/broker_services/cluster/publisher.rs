@@ -202,7 +202,8 @@ impl MetadataPublisher {
         None
     }
 
-    pub fn end_of_turn(&mut self) {
+    /// Allows as many changes as a turn does.
+    pub fn renew_budget(&mut self) {
         self.budget = self.budget_per_turn;
     }
 
@@ -424,7 +425,7 @@ mod tests {
     ) -> Vec<(&'static str, PartitionKey)> {
         let config = DynamicConfig::new(&fixture.setup);
         edit(fixture);
-        publisher.end_of_turn();
+        publisher.renew_budget();
         publisher.wake();
         let mut hosted = hosted.to_vec();
         let changes = std::iter::from_fn(|| {

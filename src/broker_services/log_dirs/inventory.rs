@@ -20,12 +20,16 @@ pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
         }
         FoundFuture { partition: future.partition.clone(), name: future.name.clone(), log }
     });
-    let missing = found.recovery_points.iter().filter(|(name, _)| !logs.contains_key(*name));
+    // The high watermarks are checkpointed more often, so they list a new log first.
+    let listed = found.recovery_points.keys().chain(found.high_watermarks.keys());
+    let missing = listed.filter(|name| !logs.contains_key(*name));
+    let recovery_point = |name| found.recovery_points.get(name).copied().unwrap_or_default();
     LogDirectory {
         space: DiskSpace::default(),
         offline: None,
         clean_shutdown: found.clean_shutdown.then(|| found.broker_epoch.unwrap_or(-1)),
-        missing: missing.map(|(name, offset)| (name.clone(), *offset)).collect(),
+        has_checkpoints: found.has_checkpoints,
+        missing: missing.map(|name| (name.clone(), recovery_point(name))).collect(),
         logs,
         summaries: Arc::new(found.summaries.clone()),
         futures: futures.collect(),

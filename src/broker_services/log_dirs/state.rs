@@ -130,6 +130,16 @@ impl LogDirs {
         }
     }
 
+    /// Whether a log that was not found at startup provably never existed: the directory that it
+    /// is `assigned` to is still there, with checkpoints, and none lists the log.
+    pub fn never_had(&self, name: &TopicPartition, assigned: Option<Uuid>) -> bool {
+        let is_unlisted = |it: &LogDirectory| it.has_checkpoints && !it.missing.contains_key(name);
+        let is_present = |id| id == metadata::DIRECTORY_UNASSIGNED || self.index_of(id).is_some();
+        !self.has_opened_logs
+            && assigned.is_some_and(is_present)
+            && self.found.iter().all(is_unlisted)
+    }
+
     /// The directory for a new log: the one `placed` by the quorum shard if it is still usable,
     /// else the one with the fewest logs. A full or cordoned directory is the last resort.
     pub fn choose(

@@ -8,7 +8,7 @@ use broker_services::cluster::{AssignedReplica, DynamicConfig, ReplicaChange};
 use broker_services::tiering::report_unserved_topics;
 use metadata::Image;
 use replication_rules::DrainRole;
-use shard_messages::Published;
+use shard_messages::{Published, Request};
 
 use super::Router;
 
@@ -60,7 +60,7 @@ impl Router {
         }
         self.assignments.on_metadata();
         self.on_placement(cx);
-        self.run_when_unfenced(cx);
+        self.advance_registration(cx);
         let (handlers, node) = self.handlers();
         handlers.on_metadata(cx, node);
     }
@@ -102,6 +102,27 @@ impl Router {
         self.advance_arrival(cx);
         self.fetcher.close_idle(cx, &mut self.client);
         self.advance_deletions(cx);
+    }
+
+    /// Applies further changes in this turn until the replicas that a request names exist. The home
+    /// shard has routed it by an image whose additions may still be queued here.
+    #[cold]
+    pub(super) fn add_requested_replicas(&mut self, cx: &mut Context<'_>, request: &Request) {
+        let keys: Vec<_> = match request {
+            Request::Append(append) => append.partitions.iter().map(|it| it.key).collect(),
+            Request::Fetch(fetch) => fetch.partitions.iter().map(|it| it.key).collect(),
+            Request::Partitions(operations) => operations.iter().map(|(key, _)| *key).collect(),
+            _ => return,
+        };
+        for key in keys {
+            while self.lifecycle.is_active()
+                && self.publisher.has_work()
+                && !self.replicas.contains(key)
+            {
+                self.publisher.renew_budget();
+                self.apply_changes(cx);
+            }
+        }
     }
 
     pub(super) fn apply_due_changes(&mut self, cx: &mut Context<'_>, view: &Published) {
@@ -160,9 +181,7 @@ impl Router {
                 |directories| self.replicas.log_manager().logs_per_directory(directories);
             (self.log_dirs.choose(placed, log_counts), StoredLog::Absent)
         });
-        if stored == StoredLog::Absent && !self.deletions.has_fresh_checkpoints() {
-            return self.publisher.defer(key);
-        }
+        let is_new = stored == StoredLog::Absent && self.log_dirs.never_had(&name, assigned);
         self.log_dirs.clear_preference(&name);
         self.fetcher.set_leader(key, state.leader);
         let future = self.log_dirs.future_log(&name);
@@ -171,7 +190,7 @@ impl Router {
             self.assignments.assign_if_unassigned(cx, key, directory);
         }
         let summary = self.log_dirs.summary(directory, &name);
-        let log = NewLog { key, name, directory, path, config, stored, summary };
+        let log = NewLog { key, name, directory, path, config, stored, is_new, summary };
         self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {
             let is_assigned = assigned == Some(future.directory_id);

@@ -2,7 +2,7 @@
 
 use base::{Instant, Token};
 use broker_replicas::context::Context;
-use shard_messages::Published;
+use shard_messages::{Published, Request};
 
 use super::Router;
 
@@ -19,18 +19,47 @@ impl Router {
         let first = first.as_deref().unwrap_or(view);
         self.lifecycle.on_loaded(cx.setup);
         self.reload_config(cx, &view.image);
+        self.hold_creations();
         self.publisher.start(first);
         self.apply_due_changes(cx, first);
         self.log_dirs.on_logs_opened();
         self.publisher.wake();
         self.apply_due_changes(cx, view);
-        self.advance_deletions(cx);
+        self.on_opening_ended(cx);
         self.scheduler.start(cx.now.mono, self.config.current(), cx.setup.is_primary());
-        self.acceptor.listen(cx);
+        self.acceptor.start(cx);
+        self.advance_registration(cx);
     }
 
-    pub(super) fn run_when_unfenced(&mut self, cx: &mut Context<'_>) {
-        if self.lifecycle.try_run(cx) {
+    /// The checkpoints that were found at startup may list a log of the same name.
+    pub(super) fn hold_creations(&mut self) {
+        let are_held = !self.deletions.has_fresh_checkpoints();
+        self.replicas.log_manager_mut().logs_mut().hold_creations(are_held);
+    }
+
+    /// A log may have opened, failed or run out of space.
+    pub(super) fn on_opening_ended(&mut self, cx: &mut Context<'_>) {
+        self.advance_deletions(cx);
+        self.report_damage_when_opened(cx);
+    }
+
+    /// The first report also tells the quorum shard that this shard's logs are open. The broker
+    /// asks to be unfenced only after the reports of all shards.
+    pub(super) fn report_damage_when_opened(&mut self, cx: &mut Context<'_>) {
+        if !self.replicas.logs().is_recovering()
+            && let Some(requester) = self.lifecycle.take_damage_request()
+        {
+            self.replicas.handle_request(cx, requester, Request::Damage);
+        }
+    }
+
+    /// Registers, listens once the broker is unfenced, and then serves, as far as each is due.
+    pub(super) fn advance_registration(&mut self, cx: &mut Context<'_>) {
+        if let Some(endpoints) = self.acceptor.take_endpoints(cx.setup) {
+            self.lifecycle.register(cx, endpoints, &self.log_dirs);
+        }
+        if self.lifecycle.may_run(cx) && self.acceptor.listen(cx) {
+            self.lifecycle.run(cx.setup);
             self.acceptor.open(cx);
         }
     }

@@ -20,6 +20,9 @@ impl Router {
     pub(super) fn on_message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
         match message {
             Message::Request { id, body: body @ (Request::Append(_) | Request::Session(_)) } => {
+                if self.publisher.has_work() {
+                    self.add_requested_replicas(cx, &body);
+                }
                 self.replicas.handle_request(cx, Requester { shard: from, id }, body);
             }
             Message::Reply { body: Reply::SessionUpdate(report), .. } => {
@@ -135,6 +138,7 @@ impl Router {
     /// The checkpoints now omit every log that was deleted up to this metadata offset.
     fn on_checkpointed(&mut self, cx: &mut Context<'_>, offset: Offset) {
         self.deletions.on_checkpointed(cx, offset);
+        self.hold_creations();
         self.publisher.on_checkpointed(offset);
         self.apply_changes(cx);
     }
@@ -142,6 +146,9 @@ impl Router {
     #[inline(never)]
     fn on_request(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
         let from = requester.shard;
+        if self.publisher.has_work() {
+            self.add_requested_replicas(cx, &request);
+        }
         match request {
             Request::PartitionUpdates(updates) => {
                 let (handlers, node) = self.handlers();
@@ -198,9 +205,9 @@ impl Router {
             Request::RecentTraffic => {
                 cx.reply(requester, Reply::RecentTraffic(self.reporter.traffic().samples()));
             }
-            Request::Damage if self.lifecycle.is_loading() => {
-                let report = Box::new(protocol::damage::DamageReport::starting());
-                cx.reply(requester, Reply::Damage(Some(report)));
+            Request::Damage => {
+                self.lifecycle.on_damage_request(requester);
+                self.report_damage_when_opened(cx);
             }
             Request::Health(check) => self.check_health(cx, requester, &check),
             Request::CloseLogs => self.close_logs(cx),
@@ -224,7 +231,7 @@ impl Router {
         match reply {
             QuorumReply::BrokerReady(result) => {
                 self.lifecycle.on_registered(cx, result);
-                self.run_when_unfenced(cx);
+                self.advance_registration(cx);
             }
             QuorumReply::BrokerStopping => self.close_logs(cx),
             QuorumReply::DirectoriesChanged => {}

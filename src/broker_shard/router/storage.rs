@@ -27,7 +27,7 @@ impl Router {
             match event {
                 ReplicaEvent::Opened(key, directory) => {
                     self.assignments.reconcile(cx, key, directory);
-                    self.advance_deletions(cx);
+                    self.on_opening_ended(cx);
                 }
                 ReplicaEvent::Offline(key, directory) => {
                     self.assignments.assign_if_unassigned(cx, key, directory);
@@ -37,7 +37,7 @@ impl Router {
                     self.publisher.wake();
                     self.apply_changes(cx);
                 }
-                ReplicaEvent::NameReleased => self.advance_deletions(cx),
+                ReplicaEvent::NameReleased => self.on_opening_ended(cx),
                 ReplicaEvent::AssignDirectory(key, directory) => {
                     self.assignments.assign(cx, key, directory)
                 }
@@ -53,6 +53,7 @@ impl Router {
                     if !self.replicas.logs().space(directory).is_full() {
                         cx.request(Setup::PRIMARY, Token::NONE, Request::NoSpace(directory));
                     }
+                    self.on_opening_ended(cx);
                 }
                 ReplicaEvent::DirectoryFailed(directory, error) => {
                     let request = Request::DirectoryFailed { directory, error };
@@ -120,7 +121,7 @@ impl Router {
             && self.deletions.advance(
                 cx,
                 self.renamed_offset(),
-                self.replicas.logs().is_any_loading(),
+                self.replicas.logs().is_recovering(),
             )
         {
             let waiter = ReplyReceiver::DeletionCheckpoint.id(0);

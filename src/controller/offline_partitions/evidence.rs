@@ -109,11 +109,16 @@ impl Evidence {
         directory: Uuid,
         silent: &SortedSet<Registration>,
     ) -> ReplicaState {
-        let broker = image.broker(id);
-        let Some(broker) = broker.filter(|it| it.is_active() && it.has_online_directory(directory))
-        else {
+        let Some(broker) = image.broker(id).filter(|it| it.has_online_directory(directory)) else {
             return ReplicaState::Absent;
         };
+        if !broker.is_active() {
+            // A broker stays fenced while it recovers its logs.
+            return match image.damage_report(id).is_some_and(|it| it.is_starting) {
+                true => ReplicaState::Loading,
+                false => ReplicaState::Absent,
+            };
+        }
         let is_silent = silent.contains(&Registration { broker: id, epoch: broker.epoch });
         match self.reports.get(&id).filter(|it| it.broker_epoch == broker.epoch) {
             Some(report) => report.log.clone().map_or(ReplicaState::Absent, ReplicaState::Reported),

@@ -1,15 +1,18 @@
 //! Collects the data shards' damaged and unverified logs for the heartbeats (decision 0100).
+//!
+//! A shard first replies when its logs are open, so the replies also decide when the broker may be
+//! unfenced.
 
 use base::{Duration, Instant, NodeId, ShardId, Token};
 use io_api::Effects;
-use metadata::{Image, Partition};
+use metadata::Image;
 use protocol::UnknownTags;
 use protocol::damage::DamageReport;
 use shard_messages::{Message, Request};
 
 /// The shortest time between two requests to a shard.
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// That time while logs are opening, because each joins its ISR at once.
+/// That time during the checks after a start, because reassignments wait for their end.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
 /// The checks after a start can take hours. Only damage that they find counts for longer than this.
 const DOUBT_MAX: Duration = Duration::from_secs(300);
@@ -17,11 +20,23 @@ const DOUBT_MAX: Duration = Duration::from_secs(300);
 /// first to reply in the next. Its damage must stay known, or a reassignment could complete.
 const REPLIES_KEPT: usize = 3;
 
+/// How far the first complete report has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FirstReport {
+    /// A shard is still opening its logs.
+    Incomplete,
+    Unsent,
+    Sent,
+    /// The controller has committed it, or it has no findings.
+    Recorded,
+}
+
 #[derive(Debug)]
 pub(super) struct DamageReporter {
+    first_report: FirstReport,
     shards: Vec<ShardFindings>,
     next_round_at: Instant,
-    /// When the first round began.
+    /// When the first round after the opening of all logs began.
     started_at: Option<Instant>,
     /// The findings of all shards.
     report: DamageReport,
@@ -30,6 +45,7 @@ pub(super) struct DamageReporter {
 #[derive(Clone, Debug, Default)]
 struct ShardFindings {
     is_awaited: bool,
+    has_replied: bool,
     /// Whether it has checked the logs that it started with. Later ones load too, but are new.
     has_started: bool,
     /// Its latest replies, newest first.
@@ -39,6 +55,7 @@ struct ShardFindings {
 impl DamageReporter {
     pub(super) fn new(data_shards: u16) -> Self {
         Self {
+            first_report: FirstReport::Incomplete,
             shards: vec![ShardFindings::default(); data_shards.into()],
             next_round_at: Instant::ZERO,
             started_at: None,
@@ -56,7 +73,9 @@ impl DamageReporter {
         if now < self.next_round_at {
             return;
         }
-        self.started_at.get_or_insert(now);
+        if self.first_report != FirstReport::Incomplete {
+            self.started_at.get_or_insert(now);
+        }
         self.next_round_at =
             now + if self.report.is_starting { STARTUP_INTERVAL } else { COLLECTION_INTERVAL };
         for (shard, findings) in (0..).map(ShardId).zip(&mut self.shards) {
@@ -67,10 +86,21 @@ impl DamageReporter {
         }
     }
 
+    /// Returns whether a heartbeat is due.
+    pub(super) fn on_reply(&mut self, shard: ShardId, reply: DamageReport) -> bool {
+        let has_changed = self.merge(shard, reply);
+        let completes = self.first_report == FirstReport::Incomplete
+            && self.shards.iter().all(|it| it.has_replied);
+        if completes {
+            self.first_report = FirstReport::Unsent;
+        }
+        has_changed || completes
+    }
+
     /// Returns whether the broker's report has changed.
-    pub(super) fn on_reply(&mut self, shard: ShardId, mut reply: DamageReport) -> bool {
+    fn merge(&mut self, shard: ShardId, mut reply: DamageReport) -> bool {
         let findings = &mut self.shards[usize::from(shard.0)];
-        findings.is_awaited = false;
+        (findings.is_awaited, findings.has_replied) = (false, true);
         if self.started_at.is_some_and(|at| self.next_round_at.since(at) > DOUBT_MAX) {
             (reply.is_starting, reply.is_verifying) = (false, false);
         }
@@ -89,20 +119,39 @@ impl DamageReporter {
 
     /// Every heartbeat has the report until the metadata shows it, so neither a lost request nor a
     /// new controller needs special handling.
-    pub(super) fn write(&self, node: NodeId, image: &Image, request: &mut UnknownTags) {
-        let mut report = self.report.clone();
-        // Only a reassignment reads this flag, so an ordinary start writes no metadata.
-        report.is_starting = report.is_starting && is_losing_peers(image, node);
-        if report != *image.damage_report(node).unwrap_or(&DamageReport::default()) {
-            report.write(request);
+    pub(super) fn write(&mut self, node: NodeId, image: &Image, request: &mut UnknownTags) {
+        let none = DamageReport::default();
+        if self.report != *image.damage_report(node).unwrap_or(&none) {
+            self.report.write(request);
+        }
+        if self.first_report == FirstReport::Unsent {
+            let has_findings = self.report != none;
+            self.first_report =
+                if has_findings { FirstReport::Sent } else { FirstReport::Recorded };
         }
     }
-}
 
-/// Whether a reassignment is removing replicas from a partition that `node` has.
-fn is_losing_peers(image: &Image, node: NodeId) -> bool {
-    let is_shrinking = |it: &Partition| !it.removing_replicas.is_empty() && it.has_replica(node);
-    image.topics().values().any(|topic| topic.partitions.values().any(|it| is_shrinking(it)))
+    /// The controller has accepted the last heartbeat. Returns whether the next one is due at once.
+    pub(super) fn on_accepted(&mut self) -> bool {
+        let was_sent = self.first_report == FirstReport::Sent;
+        if was_sent {
+            self.first_report = FirstReport::Recorded;
+        }
+        was_sent
+    }
+
+    /// A report counts only for the registration under which it was stored.
+    pub(super) fn on_registered(&mut self) {
+        if self.first_report != FirstReport::Incomplete {
+            self.first_report = FirstReport::Unsent;
+        }
+    }
+
+    /// Whether the logs are open and the controller knows their damage. Until then the broker stays
+    /// fenced, so that none of its replicas leads or joins an ISR.
+    pub(super) fn may_be_unfenced(&self) -> bool {
+        self.first_report == FirstReport::Recorded
+    }
 }
 
 #[cfg(test)]

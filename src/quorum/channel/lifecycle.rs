@@ -3,12 +3,14 @@
 //!
 //! | State | Sends | Ends when |
 //! |---|---|---|
-//! | Starting | nothing | the data shards have opened their logs and listeners |
+//! | Starting | nothing | the data shards have read the log directories |
 //! | Registering | BrokerRegistration | the broker has an epoch |
 //! | Running | heartbeats | the node stops, or the registration is gone |
 //! | Unregistered | nothing | the node stops |
 //! | Stopping | heartbeats that request shutdown | the controller approves, or on timeout |
 //! | Stopped | nothing | |
+//!
+//! Heartbeats ask the controller to keep the broker fenced until its logs are open.
 //!
 //! A starting broker waits for its quorum without a limit: by default,
 //! `initial.broker.registration.timeout.ms` counts only while a controller rejects it. If that key
@@ -424,7 +426,6 @@ impl BrokerLifecycle {
             broker_id: self.config.node_id.0,
             broker_epoch,
             current_metadata_offset: offset,
-            want_fence: self.is_stalled || self.has_full_directory,
             want_shut_down: self.state == State::Stopping,
             offline_log_dirs: self.failed_directories.clone(),
             cordoned_log_dirs: can_cordon.then(|| self.cordoned_directories.clone()),
@@ -438,6 +439,8 @@ impl BrokerLifecycle {
             self.damage_reporter.write(self.config.node_id, image, &mut heartbeat.unknown_tags);
             controller::report_static_defaults(&self.config, image, &mut heartbeat);
         }
+        heartbeat.want_fence =
+            self.is_stalled || self.has_full_directory || !self.damage_reporter.may_be_unfenced();
         self.health.is_stopping = self.node_stop != NodeStop::NotRequested;
         self.health.interval =
             if self.sends_each_report() { REPORT_INTERVAL } else { self.heartbeat_interval() };
@@ -532,6 +535,7 @@ impl BrokerLifecycle {
             error if error == previous_error => return,
             error => return tracing::info!(%error, "broker heartbeat was rejected"),
         }
+        self.has_unreported_change |= self.damage_reporter.on_accepted();
         self.log_reporter.on_response(&response.unknown_tags, self.epoch);
         self.deposition = Deposition::read(&response.unknown_tags).map(Arc::new);
         self.demotion_mode = (DemotionMode::read(&response.unknown_tags), now);
@@ -640,6 +644,7 @@ impl BrokerLifecycle {
         self.epoch = Some(epoch);
         self.deadline = None;
         self.reported_offset = -1;
+        self.damage_reporter.on_registered();
         self.next_request_at = now + self.heartbeat_interval();
         if self.state == State::Registering {
             self.state = State::Running;

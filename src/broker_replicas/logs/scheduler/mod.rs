@@ -11,7 +11,7 @@
 //! | 3 | appends of producers | wait at the cap |
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
-//! | 6 | creations, recoveries | a few logs at a time; creations slow down if they delay appends |
+//! | 6 | creations, recoveries | a few at a time; unawaited creations slow down for appends |
 //! | 7 | seals, deletions of segments and logs | as creations; seals are spread out while busy |
 //! | 8 | cold reads, compactions, uploads, removals | limited while busy, but outrun the appends |
 //! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
@@ -52,9 +52,6 @@ const MAINTENANCE_SPREAD: Spread =
     Spread { min: Duration::from_secs(3), group: 1, ..CREATION_SPREAD };
 /// A removal frees space, and costs much less than a creation.
 const REMOVAL_SPREAD: Spread = Spread { max: Duration::from_secs(1), ..CREATION_SPREAD };
-/// A start after a graceful stop is shorter. During a long recovery, redundancy matters more than
-/// the latency of producers.
-const JOIN_DELAY_MAX: Duration = Duration::from_secs(4);
 /// A directory that takes fewer bytes per second has no producers to protect.
 const BUSY_RATE_MIN: Tunable = Tunable::new("busy write rate", 1, 64 << 10);
 /// Write-back is behind once less than this fraction of the shared dirty bytes is left.
@@ -67,6 +64,7 @@ const FREE_MEMORY_DIVISOR: u64 = 10;
 pub(super) struct Scheduler {
     pub(super) write_back: DirtyBudget,
     pub(super) creations: FileWorkPacer<LogEffects>,
+    pub(super) holds_creations: bool,
     pub(super) recoveries: FileWorkPacer<LogEffects>,
     pub(super) maintenance: FileWorkPacer<()>,
     pub(super) removals: FileWorkPacer<LogEffects>,
@@ -85,8 +83,6 @@ struct Directory {
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
     is_saturated: bool,
-    /// For how long the logs of any shard have been waiting to be recovered.
-    recoveries_queued_for: Option<Duration>,
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
@@ -94,10 +90,9 @@ struct Directory {
 
 impl Directory {
     /// Copies the state that all shards share, so that reading it needs no lock.
-    fn observe(&mut self, now: Instant, load: &mut DiskLoad, has_queued_recoveries: bool) {
+    fn observe(&mut self, now: Instant, load: &mut DiskLoad) {
         self.is_saturated = load.latency.is_saturated(now);
         self.saturated_time = load.latency.saturated_time();
-        self.recoveries_queued_for = load.recoveries_queued_for(now, has_queued_recoveries);
     }
 }
 
@@ -109,6 +104,7 @@ impl Scheduler {
         Self {
             write_back: DirtyBudget::new(budgets, tuning).on_shard(setup.shard, setup.data_shards),
             creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
+            holds_creations: false,
             recoveries: FileWorkPacer::new(limit(RECOVERIES_MAX), slots(|it| &it.recoveries)),
             maintenance: FileWorkPacer::new(limit(MAINTAINED_MAX), slots(|it| &it.maintenance)),
             removals: FileWorkPacer::new(limit(REMOVALS_MAX), slots(|it| &it.removals)),
@@ -161,7 +157,7 @@ impl Scheduler {
                     is_behind,
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
-                it.observe(now, load, self.recoveries.waiting(index) > 0);
+                it.observe(now, load);
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
                 let rate = it
                     .defers_work
@@ -206,14 +202,6 @@ impl Scheduler {
         self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
     }
 
-    /// Whether the directory's replicas should not join ISRs yet, because recoveries are queued.
-    pub(super) fn delays_joining(&self, directory: u16) -> bool {
-        match self.directories[usize::from(directory)].recoveries_queued_for {
-            Some(time) => time < JOIN_DELAY_MAX,
-            None => self.recoveries.waiting(directory) > 0,
-        }
-    }
-
     pub(super) fn sample(&self, directory: u16) -> DiskSample {
         self.directories[usize::from(directory)].sample
     }
@@ -250,8 +238,9 @@ impl Scheduler {
         wake_at: impl FnMut(Instant),
     ) -> Option<(Token, LogEffects)> {
         let is_busy = |it| self.directories[usize::from(it)].defers_work;
-        let created = self.creations.pop_spaced(now, CREATION_SPREAD, is_busy, wake_at);
-        created.or_else(|| self.recoveries.pop())
+        let created = (!self.holds_creations)
+            .then(|| self.creations.pop_spaced(now, CREATION_SPREAD, is_busy, wake_at));
+        created.flatten().or_else(|| self.recoveries.pop())
     }
 
     /// Counts an append to a replica that is outside the ISR.

@@ -34,6 +34,8 @@ struct Queue<T> {
     slots: Slots,
     running: Vec<Token>,
     waiting: VecDeque<(Token, T)>,
+    /// How many of the first waiting logs are not spaced out.
+    urgent: usize,
     rate: RateWaiter,
     /// The further logs of the current group, which start without waiting.
     admitted: usize,
@@ -53,6 +55,7 @@ impl<T> Queue<T> {
             slots,
             running,
             waiting,
+            urgent: 0,
             rate,
             admitted: 0,
             ready_at: None,
@@ -70,7 +73,14 @@ impl<T> Queue<T> {
     fn start(&mut self) -> Option<(Token, T)> {
         self.rate.cancel();
         self.ready_at = None;
+        self.urgent = self.urgent.saturating_sub(1);
         self.waiting.pop_front().inspect(|(log, _)| self.running.push(*log))
+    }
+
+    fn remove(&mut self, log: Token) -> Option<(Token, T)> {
+        let index = self.waiting.iter().position(|(it, _)| *it == log)?;
+        self.urgent -= usize::from(index < self.urgent);
+        self.waiting.remove(index)
     }
 
     /// Whether the next work has waited for its share of the time that is left, or for less if the
@@ -112,11 +122,27 @@ impl<T> FileWorkPacer<T> {
         queue.added_at = None;
     }
 
+    /// Lets a log's waiting work start as soon as there is room, after other hastened work.
+    pub(crate) fn hasten(&mut self, directory: u16, log: Token) {
+        if let Some(queue) = self.by_directory.get_mut(&directory)
+            && let Some(work) = queue.remove(log)
+        {
+            queue.waiting.insert(queue.urgent, work);
+            queue.urgent += 1;
+        }
+    }
+
+    /// Returns whether the log had waiting work.
+    pub(crate) fn cancel(&mut self, directory: u16, log: Token) -> bool {
+        self.by_directory.get_mut(&directory).and_then(|queue| queue.remove(log)).is_some()
+    }
+
     /// Cancels the waiting work. Returns the running logs and the cancelled ones.
     pub(crate) fn stop(&mut self) -> (Vec<Token>, Vec<Token>) {
         let (mut running, mut cancelled) = (Vec::new(), Vec::new());
         for queue in self.by_directory.values_mut() {
             queue.rate.cancel();
+            queue.urgent = 0;
             running.extend(&queue.running);
             cancelled.extend(queue.waiting.drain(..).map(|(log, _)| log));
         }
@@ -156,7 +182,8 @@ impl<T> FileWorkPacer<T> {
                 queue.rate.cancel();
                 return None;
             }
-            let may_start = !is_busy(*directory) || queue.is_due(now, spread, &mut wake_at);
+            let may_start =
+                queue.urgent > 0 || !is_busy(*directory) || queue.is_due(now, spread, &mut wake_at);
             may_start.then(|| queue.start())?
         })
     }
@@ -165,8 +192,11 @@ impl<T> FileWorkPacer<T> {
         self.by_directory.get(&directory).map_or(0, |queue| queue.waiting.len())
     }
 
-    pub(crate) fn has_waiting(&self) -> bool {
-        self.by_directory.values().any(|queue| !queue.waiting.is_empty())
+    /// The logs whose work is running or waiting.
+    pub(crate) fn logs(&self) -> impl Iterator<Item = Token> {
+        self.by_directory.values().flat_map(|queue| {
+            queue.running.iter().copied().chain(queue.waiting.iter().map(|(log, _)| *log))
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

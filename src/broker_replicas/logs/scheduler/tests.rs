@@ -53,16 +53,6 @@ impl Node {
 }
 
 #[test]
-fn queued_recoveries_delay_the_joining_of_all_shards_for_a_few_seconds() {
-    let mut node = Node::new("");
-    node.writer.recoveries.push(0, LOG, LogEffects::new());
-    for (tenths, expected) in [(0, [true, false]), (39, [true, true]), (2, [false, false])] {
-        node.run(tenths, 0);
-        assert_eq!([&node.writer, &node.other].map(|it| it.delays_joining(0)), expected);
-    }
-}
-
-#[test]
 fn only_a_busy_directory_with_space_defers_seals_and_removals() {
     let mut node = Node::new("");
     for (tenths, write_rate, has_space, defers) in [

@@ -60,6 +60,9 @@ impl FollowerLogs for ReplicaManager {
         (start, end): (Offset, Offset),
     ) {
         let Some(token) = self.follower_at(key, position) else { return };
+        if !self.logs()[token].is_open() {
+            return self.await_creation(token);
+        }
         let action = replication_rules::out_of_range_action(start, end, position.offset);
         self.truncate_follower(cx, token, action);
         self.apply_log_updates(cx);
@@ -125,6 +128,9 @@ impl ReplicaManager {
         data: &LeaderData,
     ) -> Result<Option<Offset>, String> {
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        if !logs[token].is_open() {
+            return Ok(self.apply_without_log(token, data));
+        }
         let action = self.followers.apply(cx, logs, partition, token, data);
         let (end, drain) = (logs[token].end_offset(), partition.drain);
         let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
@@ -139,6 +145,24 @@ impl ReplicaManager {
         }
         self.apply_log_updates(cx);
         Ok(end)
+    }
+
+    /// Returns the log end offset if the leader's log is empty too. Any other response is
+    /// requested again once the log is open.
+    #[cold]
+    fn apply_without_log(&mut self, token: Token, data: &LeaderData) -> Option<Offset> {
+        let log = &mut self.storage.logs_mut()[token];
+        self.partitions[token].follow_high_watermark(log, data.high_watermark);
+        if data.records.is_empty() && data.diverging.is_none() && data.high_watermark <= Offset(0) {
+            return Some(Offset(0));
+        }
+        self.await_creation(token);
+        None
+    }
+
+    fn await_creation(&mut self, token: Token) {
+        self.storage.logs_mut().hasten(token);
+        self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
     }
 
     #[inline(always)]
