@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # A single node needs no option.
-        workload: ["", --cluster, --transactions, --groups, --storage, --journal, --tiering, --compaction, --crowds, --balance, --restarts, --damage, --degraded, --healthy, --paired]
+        workload: ["", --cluster, --transactions, --groups, --storage, --journal, --tiering, --compaction, --openings, --crowds, --balance, --restarts, --damage, --degraded, --healthy, --paired]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:

@@ -99,6 +99,8 @@ pub enum DirectoryFault {
     /// Writes, allocations and new directories fail with ENOSPC. So may other changes: see
     /// [`DiskFaults::full_refuses_names_percent`].
     Full,
+    /// Reads take this long.
+    SlowReads(Delay),
     /// File syncs and write-back take this long.
     SlowSyncs(Delay),
     /// Directory syncs take this long, without delaying other directory operations.

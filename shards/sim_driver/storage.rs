@@ -206,7 +206,11 @@ impl Storage {
                 }
             }
             FileEffect::Read { ref file, .. } => {
-                let at = self.schedule_on_file(now, file, self.faults.read);
+                let delay = match self.fault(&file.path()) {
+                    Some(DirectoryFault::SlowReads(delay)) => delay,
+                    _ => self.faults.read,
+                };
+                let at = self.schedule_on_file(now, file, delay);
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Sync { token, file } => {

@@ -15,6 +15,7 @@ mod client;
 pub mod cluster;
 mod commits;
 pub mod compaction;
+pub mod openings;
 pub mod coverage;
 pub mod excuses;
 pub mod fault;

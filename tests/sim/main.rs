@@ -11,7 +11,7 @@ use sim::history::Counts;
 use sim::planted_faults::PlantedFault;
 use sim::runner::{Options, Report};
 use sim::scenario::Scenario;
-use sim::{compaction, single};
+use sim::{compaction, openings, single};
 use sim_driver::{CrashPoint, Moment, Survivors};
 
 /// The default of `--trace`.
@@ -57,6 +57,9 @@ struct Arguments {
     /// Run clusters that must compact every dirty log while segments are deleted.
     #[arg(long, group = "workload")]
     compaction: bool,
+    /// Run clusters whose topics change while logs are queued or recovering.
+    #[arg(long, group = "workload")]
+    openings: bool,
     /// Run clusters that balance themselves while brokers come and go.
     #[arg(long, group = "workload")]
     balance: bool,
@@ -101,7 +104,7 @@ impl Arguments {
             && (self.kind.is_empty() || self.kind.contains(&Damage::of(seed)))
     }
 
-    /// `None` for a single node, and for `--compaction`.
+    /// `None` for a single node, `--compaction` and `--openings`.
     fn cluster_focus(&self, seed: u64) -> Option<Focus> {
         if self.transactions {
             Some(Focus::Transactions)
@@ -261,6 +264,7 @@ fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
     match arguments.cluster_focus(seed) {
         Some(focus) => cluster::run_with(focus, options),
         None if arguments.compaction => compaction::run(options),
+        None if arguments.openings => openings::run(options),
         None => single::run(Scenario::node, options),
     }
 }
@@ -275,6 +279,8 @@ fn show(seed: u64, arguments: &Arguments) {
         println!("{}", cluster::describe(focus, seed));
     } else if arguments.compaction {
         println!("{}", compaction::describe(seed));
+    } else if arguments.openings {
+        println!("{}", openings::describe(seed));
     }
     match report.outcome {
         Ok(_) => println!("seed {seed}: nondeterministic, the rerun passed"),
@@ -297,6 +303,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Some(Focus::Paired) => " --paired",
         Some(_) => " --cluster",
         None if arguments.compaction => " --compaction",
+        None if arguments.openings => " --openings",
         None => "",
     };
     println!("replay it with: cargo xtask sim{cluster} --seed {seed}{plant} --trace 1000");

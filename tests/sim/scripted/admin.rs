@@ -129,7 +129,7 @@ impl Cluster {
         usize::try_from(self.partition(topic, index).leader.0 - 1).expect("it has a leader")
     }
 
-    fn any_broker(&self) -> usize {
+    pub(crate) fn any_broker(&self) -> usize {
         let image = self.image();
         let nodes = image.alive_brokers().map(|broker| broker.id.0 as usize - 1);
         let running = nodes.filter(|node| self.runner.env.world.is_running(*node));

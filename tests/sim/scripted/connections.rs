@@ -112,6 +112,16 @@ impl Cluster {
         Pending { connection, correlation_id, version, request: PhantomData }
     }
 
+    /// Sends a request that has no response, such as a Produce with `acks=0`.
+    pub fn notify<R: Request>(&mut self, connection: Connection, version: i16, request: &R) {
+        let (connections, world) = (&mut self.runner.workload, &mut self.runner.env.world);
+        connections.requests_sent += 1;
+        if let Some(client) = connections.clients.get_mut(&connection) {
+            client.enqueue(world.now(), &frame(connections.requests_sent, version, request), None);
+            client.flush(world);
+        }
+    }
+
     /// Whether the response has arrived.
     pub fn has_response<R>(&self, pending: &Pending<R>) -> bool {
         self.runner.workload.responses.contains_key(&pending.correlation_id)

@@ -17,6 +17,7 @@ mod implicit_sessions;
 mod journal;
 mod journal_rounds;
 mod log_dirs;
+mod openings;
 mod paired;
 mod quorums;
 mod repairs;
