@@ -72,7 +72,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     };
     let rows = topics.rows();
     if listing::fits_one_turn(exchange, rows) {
-        response.topics = topics.describe_all(exchange.access());
+        response.topics = topics.describe_all(exchange);
         exchange.respond::<MetadataRequest>(&response);
     } else {
         // Other requests are admitted while the response grows.
