@@ -240,6 +240,27 @@ mod tests {
     }
 
     #[test]
+    fn a_configured_port_is_registered_first_and_bound_on_request() {
+        let mut fixture = Fixture::new("");
+        let mut listeners = fixture.setup.listeners.to_vec();
+        listeners[0].advertised_port = Some(4711);
+        fixture.setup.listeners = listeners.into();
+        let binds = |it: &Fixture| {
+            let is_bind =
+                |it: &&Effect<_>| matches!(it, Effect::Socket(SocketEffect::Listen { .. }));
+            it.effects.as_slice().iter().filter(is_bind).count()
+        };
+        let mut acceptor = Acceptor::new(&fixture.setup);
+        acceptor.start(&mut fixture.cx());
+        assert_eq!(acceptor.take_endpoints(&fixture.setup).expect("it is known")[0].port, 4711);
+        assert_eq!(binds(&fixture), 0);
+        assert!(!acceptor.listen(&mut fixture.cx()));
+        acceptor.on_listening(&mut fixture.cx(), LISTENER, Ok(([127, 0, 0, 1], 4711).into()));
+        assert!(acceptor.listen(&mut fixture.cx()));
+        assert_eq!(binds(&fixture), 1);
+    }
+
+    #[test]
     fn the_bound_port_is_advertised() {
         let mut fixture = Fixture::new("");
         let mut acceptor = Acceptor::new(&fixture.setup);

@@ -265,6 +265,28 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_log_is_new_only_if_its_directory_shows_that_it_never_existed() {
+        let (unassigned, replaced) = (metadata::DIRECTORY_UNASSIGNED, Uuid([77; 16]));
+        for (assigned, has_checkpoints, listed, expected) in [
+            (DIRECTORY_IDS[0], true, 1, true),
+            (unassigned, true, 1, true),
+            (DIRECTORY_IDS[0], true, 0, false),
+            (DIRECTORY_IDS[0], false, 1, false),
+            (replaced, true, 1, false),
+        ] {
+            let mut dirs = log_dirs("", [false; 2]);
+            let missing = [(name(listed), Offset(0))].into_iter().collect();
+            let first = LogDirectory { has_checkpoints: true, ..Default::default() };
+            dirs.update(
+                [first, LogDirectory { has_checkpoints, missing, ..Default::default() }].into(),
+            );
+            assert_eq!(dirs.never_had(&name(0), Some(assigned)), expected);
+            dirs.on_logs_opened();
+            assert!(!dirs.never_had(&name(0), Some(assigned)), "the listing is gone");
+        }
+    }
+
+    #[test]
     fn preferences_override_the_assignment_up_to_a_limit() {
         let (mut dirs, last) = (log_dirs("", [false; 2]), PREFERRED_DIRS_MAX as i32);
         (0..=last).for_each(|index| dirs.prefer(&name(index), 1));

@@ -173,6 +173,28 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_stays_fenced_until_its_logs_are_open_and_their_damage_is_recorded() {
+        let (intact, mut damaged) = (DamageReport::default(), DamageReport::default());
+        damaged.add((Uuid([9; 16]), PartitionIndex(0)), Offset(5));
+        let may_unfence = |reporter: &mut DamageReporter| {
+            reporter.write(NodeId(1), &Image::default(), &mut UnknownTags::default());
+            reporter.may_be_unfenced()
+        };
+        for (last, is_intact) in [(&intact, true), (&damaged, false)] {
+            let mut reporter = DamageReporter::new(2);
+            reporter.on_reply(ShardId(0), intact.clone());
+            assert!(!may_unfence(&mut reporter), "a shard is opening its logs");
+            assert!(reporter.on_reply(ShardId(1), last.clone()));
+            assert!(!reporter.on_accepted(), "that heartbeat lacked the last shard's findings");
+            assert_eq!(may_unfence(&mut reporter), is_intact);
+            assert_eq!(reporter.on_accepted(), !is_intact);
+            assert!(may_unfence(&mut reporter));
+            reporter.on_registered();
+            assert_eq!(may_unfence(&mut reporter), is_intact);
+        }
+    }
+
+    #[test]
     fn a_log_that_moves_between_shards_stays_in_the_report() {
         let (intact, mut damaged) = (DamageReport::default(), DamageReport::default());
         damaged.add((Uuid([9; 16]), PartitionIndex(0)), Offset(5));

@@ -48,6 +48,8 @@ fn damage(cluster: &mut Cluster) {
     remove(cluster, 0..3);
     cluster.start(0);
     cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == replicas);
+    let is_starting = cluster.image().damage_report(NodeId(1)).is_some_and(|it| it.is_starting);
+    assert!(is_starting || is_damaged(cluster), "it has joined the ISR without a report");
     assert!(cluster.wait_until("it is reported", |it| is_damaged(it)) <= 200);
 }
 

@@ -1,7 +1,12 @@
 //! No client notices that a log is queued or opening.
 
+use std::path::Path;
+
+use base::NodeId;
 use sim::openings::{Scene, run, run_scene};
 use sim::runner::Options;
+use sim::scripted::Cluster;
+use sim_driver::{Delay, DirectoryFault};
 
 /// `cargo xtask sim --openings` runs more.
 const SEEDS: u64 = 6;
@@ -31,6 +36,27 @@ fn a_log_that_a_stop_has_left_uncreated_is_not_lost() {
 #[test]
 fn a_log_that_a_kill_has_left_uncreated_is_not_lost() {
     check(Scene::Restart { is_killed: true, is_alone: true });
+}
+
+#[test]
+fn an_unclean_election_waits_for_a_broker_that_recovers_the_longer_log() {
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[0, 1], &[("unclean.leader.election.enable", "true")]);
+    cluster.stop(1);
+    cluster.write("t", ("key", Some(b"only on the first broker")));
+    cluster.kill(0);
+    cluster.wait_until("it is fenced", |it| it.image().alive_brokers().count() == 0);
+    let slow = DirectoryFault::SlowReads(Delay::us(30_000_000, 0));
+    cluster.world().set_directory_fault(0, Path::new("/data/t-0"), Some(slow));
+    cluster.start(0);
+    cluster.run_ms(1_000);
+    cluster.start(1);
+    cluster.run_ms(20_000);
+    let alive = Vec::from_iter(cluster.image().alive_brokers().map(|it| it.id));
+    assert_eq!(alive, [NodeId(2)], "the first broker stays fenced while it recovers");
+    cluster.world().set_directory_fault(0, Path::new("/data/t-0"), None);
+    cluster.wait_until("there is a leader", |it| it.partition("t", 0).leader != NodeId::NONE);
+    assert_eq!(cluster.leader("t", 0), 0);
 }
 
 #[test]

@@ -228,6 +228,20 @@ mod tests {
     }
 
     #[test]
+    fn hastened_work_starts_first_and_is_not_spaced_out() {
+        let (mut pacer, log) = (FileWorkPacer::new(9, vec![shared(9)]), Token::from_bits);
+        (0..6).for_each(|id| pacer.push(0, log(id), id));
+        [4, 2, 5].into_iter().for_each(|id| pacer.hasten(0, log(id)));
+        assert_eq!([2, 2, 0].map(|id| pacer.cancel(0, log(id))), [true, false, true]);
+        let time = Duration::from_secs(1);
+        let spread = Spread { min: time, max: time, group: 1 };
+        let started =
+            std::iter::from_fn(|| pacer.pop_spaced(Instant::ZERO, spread, |_| true, drop));
+        assert_eq!(Vec::from_iter(started.map(|(_, id)| id)), [4, 5]);
+        assert_eq!(pacer.waiting(0), 2);
+    }
+
+    #[test]
     fn shards_share_the_slots_of_a_directory_and_each_keeps_one() {
         let shared = shared(4);
         let mut shards = [(); 3].map(|()| FileWorkPacer::new(4, vec![shared.clone()]));

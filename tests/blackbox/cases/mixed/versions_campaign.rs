@@ -21,7 +21,7 @@ const FIRST_RELEASE: &str = "ced499e";
 pub(crate) const SECOND_RELEASE: &str = "80138bd9";
 /// It is the last without segment checkpoints.
 pub(crate) const THIRD_RELEASE: &str = "37d40752";
-const PREVIOUS_RELEASE: &str = "44d35137";
+const PREVIOUS_RELEASE: &str = "0545ff1d";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
