@@ -34,6 +34,8 @@ pub struct ReplayFailure {
 #[derive(Clone, Debug)]
 struct Version {
     end_offset: Offset,
+    /// The end of the last batch that had more than no-op records.
+    change_end: Offset,
     image: Image,
     transaction: Option<Transaction>,
 }
@@ -53,6 +55,7 @@ pub struct Draft {
     /// The record that began the transaction, if it is in this batch.
     transaction_index: Option<i64>,
     records: i64,
+    has_change: bool,
 }
 
 impl Draft {
@@ -82,6 +85,7 @@ impl Draft {
             other => self.image.replay(other)?,
         }
         self.records += 1;
+        self.has_change |= !matches!(record, Record::NoOp(_));
         Ok(())
     }
 }
@@ -101,9 +105,7 @@ pub struct Timeline {
 
 impl Default for Timeline {
     fn default() -> Self {
-        let image = Image::default();
-        let committed = Version { end_offset: Offset(0), image: image.clone(), transaction: None };
-        Self { committed, uncommitted: VecDeque::new(), stable: Arc::new(image) }
+        Self::at(Image::default(), Offset(0))
     }
 }
 
@@ -111,7 +113,7 @@ impl Timeline {
     /// Starts from a snapshot's image, which covers the offsets below `end_offset`.
     pub fn at(image: Image, end_offset: Offset) -> Self {
         let stable = Arc::new(image.clone());
-        let committed = Version { end_offset, image, transaction: None };
+        let committed = Version { end_offset, change_end: end_offset, image, transaction: None };
         Self { committed, uncommitted: VecDeque::new(), stable }
     }
 
@@ -128,6 +130,17 @@ impl Timeline {
     /// The offset after the last applied record.
     pub fn end_offset(&self) -> Offset {
         self.latest().end_offset
+    }
+
+    /// The image of the batches below `offset`, or the committed one if that is later.
+    pub fn image_at(&self, offset: Offset) -> &Image {
+        let version = self.uncommitted.iter().rfind(|version| version.end_offset <= offset);
+        &version.unwrap_or(&self.committed).image
+    }
+
+    /// The end of the last committed batch that had more than no-op records.
+    pub fn committed_change_end(&self) -> Offset {
+        self.committed.change_end
     }
 
     /// Where the open transaction began, if one is open.
@@ -155,7 +168,7 @@ impl Timeline {
     /// Starts the next batch.
     pub fn draft(&self) -> Draft {
         let Version { image, transaction, .. } = self.latest().clone();
-        Draft { image, transaction, transaction_index: None, records: 0 }
+        Draft { image, transaction, transaction_index: None, records: 0, has_change: false }
     }
 
     /// Applies the batch whose records were replayed on `draft`.
@@ -169,7 +182,7 @@ impl Timeline {
         epoch: i32,
         timestamp_ms: i64,
     ) {
-        let Draft { mut image, mut transaction, transaction_index, records } = draft;
+        let Draft { mut image, mut transaction, transaction_index, records, has_change } = draft;
         let end = self.end_offset();
         assert!(base_offset >= end, "batch {base_offset} after {end}");
         assert_eq!(image.provenance, self.applied().provenance, "the draft is of another image");
@@ -182,14 +195,15 @@ impl Timeline {
             last_epoch: epoch,
             last_timestamp_ms: timestamp_ms,
         });
-        self.uncommitted.push_back(Version { end_offset, image, transaction });
+        let change_end = if has_change { end_offset } else { self.latest().change_end };
+        self.uncommitted.push_back(Version { end_offset, change_end, image, transaction });
     }
 
     /// Advances past Raft control records, which do not change the image.
     pub fn skip_to(&mut self, end_offset: Offset) {
         let mut version = self.latest().clone();
         assert!(end_offset >= version.end_offset, "cannot skip back to {end_offset}");
-        version.end_offset = end_offset;
+        (version.end_offset, version.change_end) = (end_offset, end_offset);
         self.uncommitted.push_back(version);
     }
 

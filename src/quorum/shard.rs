@@ -612,7 +612,9 @@ impl Quorum {
     }
 
     fn poll_registration(&mut self, now: Now, effects: &mut Effects<Message>) {
+        // A registration would count as proof that this node shares the leader's history.
         if self.driver.remote_leader().is_some()
+            && self.driver.raft().has_matched_leader()
             && let Some(request) = self.registration.poll(now.mono, self.driver.timeline().stable())
         {
             self.send_to_controller(now, request, effects);

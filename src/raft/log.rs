@@ -1,5 +1,7 @@
 //! Raft's in-memory view of its log: offset range, epoch boundaries, synced offset and snapshots.
 
+use std::collections::VecDeque;
+
 use base::{LeaderEpoch, Offset, SortedMap};
 use records::BatchHeader;
 
@@ -48,6 +50,22 @@ impl From<SnapshotId> for EpochOffset {
     }
 }
 
+/// Identifies a batch. Unlike its position, its CRC differs between two histories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchMark {
+    /// The batch's epoch and base offset.
+    pub(crate) start: EpochOffset,
+    end: Offset,
+    crc: u32,
+}
+
+impl BatchMark {
+    pub(crate) fn of(header: &BatchHeader) -> Self {
+        let start = EpochOffset { epoch: header.leader_epoch, offset: header.base_offset };
+        Self { start, end: header.next_offset(), crc: header.crc }
+    }
+}
+
 /// The result of validating a fetch offset and epoch against this log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchValidation {
@@ -67,6 +85,10 @@ pub(crate) struct LogView {
     epochs: Vec<EpochOffset>,
     end: Offset,
     synced: Offset,
+    /// The last batch that is known to be committed, unless only a snapshot holds it.
+    last_committed: Option<BatchMark>,
+    /// The batches after it.
+    uncommitted: VecDeque<BatchMark>,
     /// The number of truncations in flight.
     truncations: u32,
     /// The size in bytes of each snapshot that can be served.
@@ -94,6 +116,21 @@ impl LogView {
         EpochOffset { epoch: last.unwrap_or(&self.start).epoch, offset: self.synced }
     }
 
+    /// All records below this offset are committed.
+    pub(crate) fn committed(&self) -> Offset {
+        self.last_committed.map_or(self.start.offset, |it| it.end.max(self.start.offset))
+    }
+
+    pub(crate) fn last_committed(&self) -> Option<BatchMark> {
+        self.last_committed
+    }
+
+    pub(crate) fn commit(&mut self, offset: Offset) {
+        while let Some(batch) = self.uncommitted.pop_front_if(|it| it.end <= offset) {
+            self.last_committed = Some(batch);
+        }
+    }
+
     pub(crate) fn is_fully_synced(&self) -> bool {
         self.truncations == 0 && self.synced == self.end
     }
@@ -111,6 +148,7 @@ impl LogView {
         if header.leader_epoch > end.epoch || self.epochs.is_empty() {
             self.epochs.push(EpochOffset { epoch: header.leader_epoch, offset: end.offset });
         }
+        self.uncommitted.push_back(BatchMark::of(header));
         self.end = next;
         Ok(())
     }
@@ -119,6 +157,7 @@ impl LogView {
     pub(crate) fn truncate(&mut self, offset: Offset) {
         assert!(offset >= self.start.offset && offset <= self.end, "{offset} is out of range");
         self.epochs.retain(|epoch| epoch.offset < offset);
+        self.uncommitted.retain(|batch| batch.end <= offset);
         self.end = offset;
         self.synced = self.synced.min(offset);
         self.truncations += 1;
@@ -151,6 +190,8 @@ impl LogView {
     pub(crate) fn reset_to(&mut self, id: SnapshotId) {
         self.start = id.into();
         self.epochs.clear();
+        self.last_committed = None;
+        self.uncommitted.clear();
         self.snapshots.clear();
         (self.end, self.synced) = (id.end_offset, id.end_offset);
     }

@@ -102,6 +102,11 @@ pub enum RequestBody {
         /// The node that must respond.
         voter: NodeId,
     },
+    /// Reports that the leader lacks committed records of the sender. The response is a Vote's.
+    Conflict {
+        /// The sender, which is a voter in its own history.
+        voter: NodeId,
+    },
 }
 
 /// A Vote or PreVote request.

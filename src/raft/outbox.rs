@@ -61,6 +61,14 @@ pub enum Output {
     /// snapshot's end. Then call [`crate::Raft::on_snapshot_installed`], or
     /// [`crate::Raft::on_snapshot_rejected`] if the snapshot is invalid.
     InstallSnapshot(SnapshotId),
+    /// The leader lacks records that this replica knows to be committed. The replica has halted,
+    /// and has told the other voters if it is one. Stop the node.
+    Conflict {
+        /// That leader.
+        leader: NodeId,
+    },
+    /// This voter has halted with an [`Output::Conflict`] of its own.
+    ConflictReported(NodeId),
 }
 
 /// Identifies a write of `quorum-state`. Returning it releases the outputs that wait for the write.

@@ -6,6 +6,7 @@ mod addresses;
 mod ballots;
 mod candidate;
 mod changes;
+mod conflict;
 mod epochs;
 mod fetching;
 mod follower;
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
 use self::candidate::Candidate;
+use self::conflict::Conflict;
 use self::follower::Follower;
 use self::leader::Leader;
 pub use self::leader::Progress;
@@ -183,6 +185,8 @@ pub struct Raft {
     /// The downloaded snapshot that is replacing the log. Meanwhile the replica starts no election,
     /// and compares candidates with its old log.
     installing: Option<SnapshotId>,
+    /// Set once the replica has halted.
+    conflict: Option<Conflict>,
     is_started: bool,
     has_caught_up: bool,
     #[cfg(test)]
@@ -212,6 +216,7 @@ impl Raft {
             peers: Peers::new(timing.request_timeout, timing.retry_backoff),
             high_watermark: None,
             installing: None,
+            conflict: None,
             is_started: false,
             has_caught_up: false,
             #[cfg(test)]
@@ -364,6 +369,7 @@ impl Raft {
             return Instant::FAR_FUTURE;
         }
         let role = match &self.role {
+            _ if let Some(conflict) = &self.conflict => conflict.until,
             Role::Unattached(role) => role.next_timer(),
             Role::Prospective(role) => role.next_timer(),
             Role::Candidate(role) => role.next_timer(),
@@ -391,7 +397,7 @@ impl Raft {
     pub fn has_live_leader(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
-            Role::Follower(follower) => follower.has_live_leader(),
+            Role::Follower(follower) => follower.has_live_leader() && self.conflict.is_none(),
             _ => false,
         }
     }
@@ -520,7 +526,9 @@ impl Raft {
 impl Raft {
     /// Runs the role's timers, transitions and sends, then drains the outbox.
     fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
-        let steps = if self.writing_since.is_some() { 0 } else { TRANSITIONS_PER_POLL_MAX };
+        self.poll_conflict(now);
+        let is_paused = self.writing_since.is_some() || self.conflict.is_some();
+        let steps = if is_paused { 0 } else { TRANSITIONS_PER_POLL_MAX };
         for _ in 0..steps {
             let has_changed = match self.role {
                 Role::Unattached(_) => self.poll_unattached(now),
@@ -570,6 +578,7 @@ impl Raft {
     fn raise_high_watermark(&mut self, offset: Offset) {
         if self.high_watermark.is_none_or(|before| before < offset) {
             self.high_watermark = Some(offset);
+            self.log.commit(offset);
             self.outbox.push(Output::HighWatermark(offset));
         }
     }

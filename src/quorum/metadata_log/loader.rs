@@ -20,7 +20,7 @@ use shard_messages::Message;
 
 use super::replay::{self, InvalidMetadata};
 use super::snapshots::Snapshots;
-use super::store::{COMMITTED_FILE, ELECTION_FILE, Store, StoreEvent};
+use super::store::{COMMITTED_FILE, CONFLICT_FILE, ELECTION_FILE, Store, StoreEvent};
 use crate::params::{QuorumParams, allows_tiering};
 
 /// The segment that makes a snapshot unnecessary.
@@ -71,6 +71,10 @@ impl Loader {
         };
         match event {
             StoreEvent::Listed(files) => {
+                if let Some((_, size)) = files.iter().find(|(name, _)| name == CONFLICT_FILE) {
+                    store.repeat_conflict(*size, effects);
+                    return Ok(false);
+                }
                 self.snapshot = snapshots.on_listed(&files, store, effects);
                 self.open_files(&files, store, effects)?;
             }
@@ -93,6 +97,7 @@ impl Loader {
                     self.check_has_metadata(timeline, store)?;
                 }
                 assert_eq!(store.offsets().1, raft.end_offset(), "raft has seen the whole log");
+                raft.restore_committed(store.stored_committed());
                 return Ok(true);
             }
             StoreEvent::Loaded(bytes) => {
@@ -185,10 +190,9 @@ impl Loader {
         let has_log = files.iter().any(|(name, _)| name.ends_with(".log"));
         // A crash during segment deletion can leave gaps below the snapshot. They are harmless.
         let snapshot = self.snapshot.map_or(SnapshotId::BOOTSTRAP, |(id, _)| id);
+        let has_checkpoint = files.iter().any(|(name, _)| name == COMMITTED_FILE);
         // A broker fetches lost records again, so only a controller checks for them.
-        let has_checkpoint =
-            self.is_controller && files.iter().any(|(name, _)| name == COMMITTED_FILE);
-        store.open_log(has_log, snapshot, has_checkpoint, effects);
+        store.open_log(has_log, snapshot, (has_checkpoint, self.is_controller), effects);
         self.outstanding += 1;
         Ok(())
     }

@@ -23,10 +23,11 @@ use raft::{ElectionWritten, Output, Peer, Raft, Reply, RequestId};
 use shard_messages::Message;
 
 use crate::clock::{Clocks, Verdict};
+use crate::metadata_log::conflict;
 use crate::metadata_log::loader::Loader;
 use crate::metadata_log::replay::{self, InvalidBatch};
 use crate::metadata_log::snapshots::Snapshots;
-use crate::metadata_log::store::{Installed, Store, StoreEvent};
+use crate::metadata_log::store::{DownloadError, Installed, Store, StoreEvent};
 use crate::params::QuorumParams;
 use crate::request::{Requester, ResponseFrame};
 use inbound::{InboundRequests, RaftRequest};
@@ -339,6 +340,10 @@ impl RaftDriver {
             self.snapshots.apply_retention_if_due(now, &mut self.raft, &mut self.store, effects);
             let image = self.timeline.stable();
             self.snapshots.start_if_due(now, image, &self.raft, &mut self.store, effects);
+            if let Some(committed) = self.high_watermark {
+                let changed = self.timeline.committed_change_end();
+                self.store.store_committed(now, (committed, changed), effects);
+            }
         }
         self.store.end_of_turn(now, effects);
     }
@@ -362,10 +367,9 @@ impl RaftDriver {
 
     /// Closes the log, then emits [`Effect::Stopped`].
     pub(crate) fn close(&mut self, now: Now, effects: &mut Effects<Message>) {
-        if !self.is_stopped() {
+        if matches!(self.stage, Stage::Loading(_) | Stage::Running) {
             self.stage = Stage::Closing;
-            let committed = self.raft.high_watermark().filter(|_| self.is_controller);
-            self.store.close(now, committed.unwrap_or(Offset(0)), effects);
+            self.store.close(now, self.high_watermark.unwrap_or(Offset(0)), effects);
         }
     }
 
@@ -464,10 +468,51 @@ impl RaftDriver {
             }
             Output::InstallSnapshot(id) => {
                 self.is_log_paused = true;
-                self.store.install_snapshot(id, effects);
+                let committed = self.timeline.image_at(self.raft.committed()).clone();
+                self.store.install_snapshot(id, committed, effects);
             }
+            Output::Conflict { leader } => self.on_conflict(now, leader, effects),
+            Output::ConflictReported(voter) => self.on_conflict_reported(now, voter, effects),
         }
         None
+    }
+
+    fn on_conflict(&mut self, now: Now, leader: NodeId, effects: &mut Effects<Message>) {
+        if self.has_begun_without(leader) {
+            return self.give_way_to(now, leader, effects);
+        }
+        let (raft, log_dir) = (&self.raft, self.store.log_dir());
+        let message = conflict::leader_lacks_records(raft, leader, log_dir, self.is_controller);
+        self.fail(message, effects);
+    }
+
+    /// A voter that has been part of this history cannot stop it by returning with another one.
+    fn on_conflict_reported(&mut self, now: Now, voter: NodeId, effects: &mut Effects<Message>) {
+        if self.has_begun_without(voter) {
+            return self.give_way_to(now, voter, effects);
+        }
+        tracing::warn!(
+            %voter,
+            "a voter has stopped, because its metadata has another history. If a majority has to \
+             be formatted again to return to this node's history, use {}",
+            conflict::format_options(&self.raft)
+        );
+    }
+
+    fn has_begun_without(&self, voter: NodeId) -> bool {
+        self.is_controller
+            && self.raft.committed() > Offset(0)
+            && conflict::began_without(self.timeline.applied(), voter)
+    }
+
+    /// The stop outlasts restarts, or this history would serve again while `voter` is down.
+    fn give_way_to(&mut self, now: Now, voter: NodeId, effects: &mut Effects<Message>) {
+        if self.is_running() {
+            self.resign(now);
+            self.stage = Stage::Closing;
+            let message = conflict::began_anew(&self.raft, voter, self.store.log_dir());
+            self.store.fail_for_good(message, effects);
+        }
     }
 
     fn on_store_event(&mut self, now: Now, event: StoreEvent, effects: &mut Effects<Message>) {
@@ -490,6 +535,10 @@ impl RaftDriver {
                 self.inbound.on_read(id, bytes);
             }
             StoreEvent::SnapshotInstalled(installed) => self.on_installed(now, *installed, effects),
+            StoreEvent::SnapshotRejected(id, DownloadError::OtherHistory) => {
+                self.is_log_paused = false;
+                self.raft.on_snapshot_conflict(now, id, &mut self.outputs);
+            }
             StoreEvent::SnapshotRejected(id, error) => {
                 let error = error.to_string();
                 tracing::warn!(snapshot = id.file_name(), error, "discarding a fetched snapshot");

@@ -1,13 +1,14 @@
 //! The follower role: replicates the leader's log (`FollowerState`).
 //!
 //! A Fetch acknowledges every record below its offset, so that offset is always durable. A
-//! diverging log is truncated, but never below the high watermark. If the leader responds with a
+//! diverging log is truncated, but never below the committed offset. If the leader responds with a
 //! snapshot id, the follower downloads that snapshot and replaces its log with it.
 
 use base::{Instant, Now, Offset};
 use bytes::Bytes;
 use records::Batches;
 
+use super::conflict::Comparison;
 use super::refetch::Refetch;
 use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
@@ -27,6 +28,8 @@ pub(crate) struct Follower {
     pub(super) voted: Option<ReplicaKey>,
     /// The fetch timeout's deadline. Each successful fetch resets it.
     pub(super) fetch_deadline: Instant,
+    /// Repeated after every loss of contact, because the leader may have been replaced.
+    pub(super) comparison: Comparison,
     has_fetched: bool,
     /// The fetch timeout has passed on a replica that cannot start an election.
     has_timed_out: bool,
@@ -63,6 +66,7 @@ impl Follower {
             leader,
             voted,
             fetch_deadline,
+            comparison: Comparison::Due,
             has_fetched: false,
             has_timed_out: false,
             has_lost_leader: false,
@@ -140,6 +144,7 @@ impl Raft {
                 return true;
             }
             role.has_timed_out = true;
+            role.comparison = Comparison::Due;
             // This replica cannot start an election, so it looks for the current leader.
             role.fetch_deadline = now.mono + self.timing.fetch_timeout;
             self.discover_leader(now);
@@ -266,10 +271,21 @@ impl Raft {
                 position: i64::try_from(position).unwrap_or(i64::MAX),
                 bytes_max: self.snapshot_chunk_bytes_max,
             },
-            None => self.fetch_request(self.log.end()),
+            None => {
+                let position = self.begin_comparison().unwrap_or(self.log.end());
+                self.fetch_request(position)
+            }
         };
         self.peers.supersede_all();
         self.send(now, peer, body);
+    }
+
+    /// The position of the batch to compare with the leader's, unless that is done.
+    fn begin_comparison(&mut self) -> Option<EpochOffset> {
+        let Role::Follower(role) = &mut self.role else { return None };
+        let batch = self.log.last_committed().filter(|_| role.comparison != Comparison::Done);
+        role.comparison = batch.map_or(Comparison::Done, Comparison::Requested);
+        batch.map(|it| it.start)
     }
 
     /// Fetches from the end of the durable records, if the sync of the others takes long.
@@ -305,13 +321,16 @@ impl Raft {
         high_watermark: Option<Offset>,
         content: FetchContent,
     ) -> bool {
+        if self.compare_logs(now, &content) {
+            return true;
+        }
         let Role::Follower(role) = &self.role else { return true };
         let is_refetch = role.refetch.as_ref().is_some_and(|it| it.has_started);
         let is_success = match content {
             // These refer to an offset that the log has passed.
             FetchContent::Diverging(_) | FetchContent::Snapshot(_) if is_refetch => false,
-            FetchContent::Diverging(diverging) => self.truncate_diverging(diverging),
-            FetchContent::Snapshot(id) => self.begin_snapshot(id),
+            FetchContent::Diverging(diverging) => self.truncate_diverging(now, diverging),
+            FetchContent::Snapshot(id) => self.begin_snapshot(now, id),
             FetchContent::Records(bytes) => {
                 let size = bytes.len();
                 let is_success = self.append_fetched(bytes, is_refetch);
@@ -343,16 +362,10 @@ impl Raft {
         }
     }
 
-    fn truncate_diverging(&mut self, diverging: EpochOffset) -> bool {
+    fn truncate_diverging(&mut self, now: Now, diverging: EpochOffset) -> bool {
         let offset = self.log.truncation_offset(diverging);
-        let floor = self.high_watermark.unwrap_or(self.log.start().offset);
-        if offset < floor.max(self.log.start().offset) {
-            tracing::error!(
-                ?diverging,
-                committed = %floor,
-                "the leader's log diverges below the committed offset: committed records were \
-                     lost"
-            );
+        if offset < self.committed() || diverging.epoch < self.log.start().epoch {
+            self.halt(now, self.election().leader);
             return false;
         }
         tracing::info!(%offset, ?diverging, "truncating to the leader's metadata log");
@@ -396,12 +409,15 @@ impl Raft {
         true
     }
 
-    fn begin_snapshot(&mut self, id: SnapshotId) -> bool {
+    fn begin_snapshot(&mut self, now: Now, id: SnapshotId) -> bool {
+        let is_valid = id.epoch.0 >= 0 && id.end_offset.0 > 0;
+        if is_valid && id.end_offset < self.committed() {
+            self.halt(now, self.election().leader);
+            return false;
+        }
         let is_later = EpochOffset::from(id) > self.log.end();
-        let is_below_high_watermark =
-            self.high_watermark.is_some_and(|offset| id.end_offset < offset);
         let Role::Follower(role) = &mut self.role else { return true };
-        if id.epoch.0 < 0 || id.end_offset.0 <= 0 || !is_later || is_below_high_watermark {
+        if !is_valid || !is_later {
             tracing::error!(?id, end = ?self.log.end(), "the leader offered a stale snapshot");
             return false;
         }

@@ -26,7 +26,7 @@ impl Raft {
         request: &Request,
         out: &mut Vec<Output>,
     ) {
-        if self.outbox.len() >= OUTBOX_LEN_MAX {
+        if self.outbox.len() >= OUTBOX_LEN_MAX || self.conflict.is_some() {
             // This response carries no election state, so it can bypass the outbox.
             let body = Err(Rejection::BrokerNotAvailable);
             out.push(Output::Reply {
@@ -65,6 +65,10 @@ impl Raft {
                 let kraft_versions = Some(self.own.kraft_versions);
                 self.reply(id, Ok(ReplyBody::ApiVersions { kraft_versions }));
             }
+            RequestBody::Conflict { voter } => {
+                self.reply(id, Ok(ReplyBody::Vote { granted: false }));
+                self.outbox.push(Output::ConflictReported(*voter));
+            }
         }
         self.poll(now, out);
     }
@@ -81,7 +85,13 @@ impl Raft {
         if !self.peers.awaits(from, id) {
             return;
         }
+        if let (Role::Prospective(role), Peer::Node(voter)) = (&mut self.role, from) {
+            role.on_answer(voter, reply.as_ref());
+        }
         let is_success = match (from, reply) {
+            (_, reply) if let Some(conflict) = &mut self.conflict => {
+                conflict.on_response(from, reply.as_ref())
+            }
             (Peer::NewAddress(voter), reply) => self.on_address_probed(now, voter, reply),
             (_, Some(reply)) => self.handle_response(now, from, reply),
             (_, None) => {
@@ -137,6 +147,9 @@ impl Raft {
         if !self.maybe_transition(now, reported.epoch, leader) {
             if self.peers.record_error(from, Rejection::InvalidRequest) {
                 self.log_leader_conflict(reported.epoch, reported.leader.unwrap_or(NodeId::NONE));
+            }
+            if let Some(other) = reported.leader.filter(|id| *id != self.own.key.id) {
+                self.on_second_leader(now, other);
             }
             return false;
         }

@@ -837,6 +837,45 @@ fn diverging_log_is_truncated_but_never_below_the_high_watermark() {
     assert_eq!(node.high_watermark(), Some(6));
 }
 
+/// Follows node 3, knows that its whole log is committed, and has just learned of epoch 6.
+fn comparing() -> Fixture {
+    let mut node = Fixture::follower();
+    node.respond_from(3, fetched(Some(10), FetchContent::Records(Bytes::new())));
+    let (epoch, leader) = (LeaderEpoch(6), NodeId(3));
+    node.exchange(RequestBody::BeginQuorumEpoch { epoch, leader, endpoints: vec![], voter: None });
+    assert_eq!(node.last_fetch().1, at(4, 5), "the last committed batch is fetched again");
+    node
+}
+
+#[test]
+fn follower_continues_if_the_leader_has_its_last_committed_batch() {
+    let mut node = comparing();
+    node.respond_from(3, fetched(Some(10), bytes(&[batch(5, 10, 4)])));
+    assert_eq!(node.last_fetch().1, at(4, 10));
+}
+
+#[test]
+fn follower_halts_and_tells_the_voters_if_the_leader_has_another_history() {
+    let mut other = records::BatchBuilder::new(Offset(5), records::Compression::None);
+    other = other.leader_epoch(LeaderEpoch(4));
+    for _ in 5..10 {
+        other.append(&records::NewRecord::default());
+    }
+    for content in [bytes(&[other.build()]), FetchContent::Diverging(at(2, 5))] {
+        let mut node = comparing();
+        node.respond_from(3, fetched(Some(10), content));
+        let report = RequestBody::Conflict { voter: NodeId(1) };
+        assert!([2, 3].iter().all(|to| node.sent(*to).is_some_and(|it| it.1 == report)));
+        let refusal = node.exchange(vote(7, 2, at(6, 20), false));
+        assert_eq!(refusal, Some(Err(Rejection::BrokerNotAvailable)));
+        node.respond_from(2, Ok(ReplyBody::Vote { granted: false }));
+        let conflict = Output::Conflict { leader: NodeId(3) };
+        assert!(!node.out.contains(&conflict), "node 3 has not answered");
+        node.advance_ms(2_000);
+        assert_eq!((node.out.last(), node.raft.log.end()), (Some(&conflict), at(4, 10)));
+    }
+}
+
 #[test]
 fn voter_set_applies_on_append_and_reverts_on_truncation() {
     let mut node = Fixture::follower();

@@ -4,11 +4,12 @@
 //! |---|---|---|
 //! | any | a higher epoch, with no known leader address | unattached |
 //! | any | the leader of a higher epoch is discovered | follower |
+//! | any voter | a second leader of the current epoch is reported | unattached, next epoch |
 //! | unattached, prospective, candidate | the current epoch's leader is discovered | follower |
 //! | unattached, prospective | grants a vote | same role |
 //! | unattached voter | election timeout | prospective |
 //! | follower voter | fetch timeout, or the leader resigned or is unreachable | prospective |
-//! | prospective | a majority of PreVotes | candidate, next epoch |
+//! | prospective | a majority of PreVotes, and no objection | candidate, next epoch |
 //! | prospective | PreVote lost or timed out | follower or unattached |
 //! | prospective that had a leader | grants a PreVote to a lower id | follower or unattached |
 //! | candidate | a majority of votes | leader |
@@ -27,9 +28,10 @@ use base::{Instant, LeaderEpoch, Now};
 
 use super::ballots::Ballots;
 use super::candidate::Candidate;
+use super::conflict::Comparison;
 use super::follower::Follower;
 use super::leader::Leader;
-use super::prospective::Prospective;
+use super::prospective::{Answer, Prospective};
 use super::resigned::Resigned;
 use super::unattached::Unattached;
 use super::{LeaderAddress, Raft, Role};
@@ -127,7 +129,10 @@ impl Raft {
             ballots.record(leader.id, false);
         }
         let election_at = now.mono + self.election_timeout();
-        let role = Prospective { leader, voted, ballots, election_at };
+        let is_empty = self.log.end().offset == base::Offset(0);
+        let awaited = ballots.missing().into_iter().filter(|_| is_empty);
+        let answers = awaited.map(|id| (id, Answer::Pending)).collect();
+        let role = Prospective { leader, voted, ballots, answers, election_at };
         self.set_role(self.epoch, Role::Prospective(role));
     }
 
@@ -289,6 +294,7 @@ impl Raft {
                 let wait = base::Duration::from_nanos(self.random.below(jitter));
                 role.on_leader_lost(now.mono + wait, true);
             }
+            role.comparison = Comparison::Due;
             self.peers.back_off(Peer::Node(leader), now.mono);
         }
         self.poll(now, out);

@@ -481,11 +481,15 @@ impl Cluster {
                 Output::Reply { id, reply } => self.respond(node, id, reply),
                 Output::Leading(epoch) => self.on_elected(node, epoch),
                 Output::Following { .. } => {}
+                Output::Conflict { .. } | Output::ConflictReported(_) => {
+                    self.checks.fail(format!("{output:?}, although no disk was lost"));
+                }
                 Output::HighWatermark(offset) => {
                     let replica = &self.nodes[node];
                     let raft = replica.raft.as_ref().expect("the node is running");
                     let epoch = raft.election().epoch;
                     self.checks.high_watermark(replica.key, &replica.disk, epoch, offset);
+                    self.nodes[node].disk.store_committed(offset);
                 }
                 Output::SnapshotChunk { id, position, bytes } => {
                     let received = position + bytes.len() as u64;

@@ -47,6 +47,8 @@ fn standalone_node_writes_kafkas_metadata_log() {
     let dir = node.path(METADATA_LOG);
     let files = fs::read_dir(&dir).expect("listing").map(|file| file.expect("a file"));
     let mut files: Vec<_> = files.map(|file| file.file_name()).collect();
+    // Only Corelane has this file, and it may be replacing it.
+    files.retain(|name| !name.to_string_lossy().starts_with("committed-offset-checkpoint"));
     files.sort();
     assert_eq!(
         files,

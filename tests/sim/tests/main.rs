@@ -13,6 +13,7 @@ mod doubtful_reads;
 mod drains;
 mod fencing;
 mod groups;
+mod histories;
 mod implicit_sessions;
 mod journal;
 mod journal_rounds;

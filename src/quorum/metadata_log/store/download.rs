@@ -7,19 +7,24 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
+use metadata::Image;
 use raft::snapshot::SnapshotId;
 use shard_messages::Message;
 
 use super::io::Io;
 use super::{Installed, PARTIAL_SUFFIX, Step, StoreEvent};
+use crate::metadata_log::conflict;
 use crate::metadata_log::replay::{self, InvalidMetadata};
 
-/// Why a fetched snapshot was discarded. The replica fetches it again.
+/// Why a fetched snapshot was discarded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(transparent)]
 pub(crate) enum DownloadError {
+    #[error(transparent)]
     NoSpace(IoError),
+    #[error(transparent)]
     Invalid(InvalidMetadata),
+    #[error("it contradicts the committed metadata")]
+    OtherHistory,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +46,8 @@ struct Download {
     /// The first write that failed for lack of space.
     error: Option<IoError>,
     has_all_chunks: bool,
+    /// The committed metadata that the snapshot replaces.
+    committed: Image,
     validated: Option<Box<Installed>>,
 }
 
@@ -86,10 +93,17 @@ impl SnapshotDownloader {
     }
 
     /// The last chunk has arrived.
-    pub(super) fn finish(&mut self, id: SnapshotId, io: &mut Io, effects: &mut Effects<Message>) {
+    pub(super) fn finish(
+        &mut self,
+        id: SnapshotId,
+        committed: Image,
+        io: &mut Io,
+        effects: &mut Effects<Message>,
+    ) {
         let download = self.current();
         assert_eq!((download.id, download.has_all_chunks), (id, false), "unexpected snapshot");
         download.has_all_chunks = true;
+        download.committed = committed;
         self.read_back_if_written(io, effects);
     }
 
@@ -142,6 +156,7 @@ impl SnapshotDownloader {
             writes_in_flight: writes_in_flight + 1,
             error: None,
             has_all_chunks: false,
+            committed: Image::default(),
             validated: None,
         });
         let token = Step::Download(DownloadStep::Written);
@@ -175,6 +190,9 @@ impl SnapshotDownloader {
         let download = self.current();
         let (id, bytes) = (download.id, download.bytes);
         match replay::read_snapshot(id, content) {
+            Ok((_, image)) if conflict::contradicts(&download.committed, &image) => {
+                self.reject(DownloadError::OtherHistory, io, effects);
+            }
             Ok((snapshot, image)) => {
                 download.validated = Some(Box::new(Installed { id, bytes, snapshot, image }));
                 let token = Step::Download(DownloadStep::Synced);

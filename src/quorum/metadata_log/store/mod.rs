@@ -3,6 +3,7 @@
 //! Operations complete through [`StoreEvent`]s. Appends are buffered while the disk is full or the
 //! log is being truncated.
 
+mod committed;
 mod download;
 mod election;
 mod io;
@@ -29,16 +30,19 @@ use raft::snapshot::{Snapshot, SnapshotId};
 use records::Batch;
 use shard_messages::Message;
 
-use download::{DownloadError, DownloadStep, SnapshotDownloader};
+use committed::CommittedFile;
+pub(crate) use download::DownloadError;
+use download::{DownloadStep, SnapshotDownloader};
 use election::ElectionWrite;
 use io::Io;
 use reads::RangeReads;
 pub(crate) use reads::StoreReadError;
 
 pub(super) const ELECTION_FILE: &str = "quorum-state";
-/// Holds the high watermark at the last clean shutdown. A log that ends below it is corrupt, not
-/// torn by a crash.
+/// Holds the committed offset. A log that ends below it is corrupt, not torn by a crash.
 pub(super) const COMMITTED_FILE: &str = "committed-offset-checkpoint";
+/// Holds the message with which the node stopped, and prevents a start.
+pub(super) const CONFLICT_FILE: &str = "history-conflict";
 /// The suffix of a snapshot that is being written or fetched, as in Kafka.
 pub(super) const PARTIAL_SUFFIX: &str = ".part";
 const COMMITTED_FILE_BYTES_MAX: u64 = 64;
@@ -118,8 +122,11 @@ enum Step {
     WriteElection,
     ReadCommitted {
         has_log: bool,
+        is_required: bool,
     },
     WriteCommitted,
+    ReadConflict,
+    WriteConflict,
     ReadSnapshot,
     ReadSnapshotHead(SnapshotId),
     ReadSnapshotChunk(Token),
@@ -139,6 +146,16 @@ enum Truncation {
     Stale(SnapshotId),
 }
 
+/// The progress of [`Store::close`], with the offset for [`COMMITTED_FILE`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Closing {
+    NotBegun,
+    Log(Offset),
+    /// An earlier write of the file may be in flight.
+    LogClosed(Offset),
+    LastWrite,
+}
+
 #[derive(Debug)]
 pub(crate) struct Store {
     directory: PathBuf,
@@ -152,9 +169,10 @@ pub(crate) struct Store {
     election_write: Option<ElectionWrite>,
     /// The latest snapshot, while the log is being opened.
     opening: Option<SnapshotId>,
-    /// The offset for [`COMMITTED_FILE`], while the log is being closed.
-    committed: Offset,
-    committed_write: Option<AtomicFile>,
+    committed_file: CommittedFile,
+    closing: Closing,
+    /// The write of [`CONFLICT_FILE`], and its message.
+    conflict_write: Option<(AtomicFile, String)>,
     truncation: Option<Truncation>,
     needs_sync: bool,
     appended_bytes: u64,
@@ -177,8 +195,9 @@ impl Store {
             downloader: SnapshotDownloader::new(directory.clone()),
             election_write: None,
             opening: None,
-            committed: Offset(0),
-            committed_write: None,
+            committed_file: CommittedFile::new(directory.join(COMMITTED_FILE)),
+            closing: Closing::NotBegun,
+            conflict_write: None,
             truncation: None,
             needs_sync: false,
             appended_bytes: 0,
@@ -195,6 +214,16 @@ impl Store {
 
     pub(super) fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// The directory with `meta.properties`.
+    pub(crate) fn log_dir(&self) -> &Path {
+        self.directory.parent().unwrap_or(&self.directory)
+    }
+
+    /// The offset in [`COMMITTED_FILE`].
+    pub(super) fn stored_committed(&self) -> Offset {
+        self.committed_file.stored()
     }
 
     pub(super) fn file(&self, name: &str) -> FileRef {
@@ -263,6 +292,11 @@ impl Store {
         self.io.read(Step::ReadElection, self.file(ELECTION_FILE), size, effects);
     }
 
+    /// Fails with the message in [`CONFLICT_FILE`].
+    pub(super) fn repeat_conflict(&mut self, size: u64, effects: &mut Effects<Message>) {
+        self.io.read(Step::ReadConflict, self.file(CONFLICT_FILE), size, effects);
+    }
+
     pub(super) fn read_snapshot(&mut self, name: &str, size: u64, effects: &mut Effects<Message>) {
         self.io.read(Step::ReadSnapshot, self.file(name), size, effects);
     }
@@ -272,13 +306,13 @@ impl Store {
         self.io.read(Step::ReadSnapshotHead(id), file, SNAPSHOT_HEAD_BYTES, effects);
     }
 
-    /// Opens or creates the log that continues the latest `snapshot`. With `has_checkpoint`, the
-    /// log must reach the offset in [`COMMITTED_FILE`].
+    /// Opens or creates the log that continues the latest `snapshot`. `has_checkpoint` says that
+    /// [`COMMITTED_FILE`] exists, and `is_required` that the log must reach its offset.
     pub(super) fn open_log(
         &mut self,
         has_log: bool,
         snapshot: SnapshotId,
-        has_checkpoint: bool,
+        (has_checkpoint, is_required): (bool, bool),
         effects: &mut Effects<Message>,
     ) {
         self.opening = Some(snapshot);
@@ -286,7 +320,8 @@ impl Store {
             return self.recover(has_log, Offset(0), effects);
         }
         let file = self.file(COMMITTED_FILE);
-        self.io.read(Step::ReadCommitted { has_log }, file, COMMITTED_FILE_BYTES_MAX, effects);
+        let step = Step::ReadCommitted { has_log, is_required };
+        self.io.read(step, file, COMMITTED_FILE_BYTES_MAX, effects);
     }
 
     fn recover(&mut self, has_log: bool, committed: Offset, effects: &mut Effects<Message>) {
@@ -330,6 +365,7 @@ impl Store {
         let log = self.log.as_ref().expect("the log is open");
         let snapshot = self.opening.take().expect("the log is opened once");
         let start = snapshot.end_offset;
+        self.committed_file.limit_to(log.end_offset().max(start));
         let epoch = log.latest_leader_epoch().unwrap_or(LeaderEpoch::NONE);
         if (epoch, log.end_offset()) < (snapshot.epoch, start) && self.offsets() != (start, start) {
             tracing::info!(snapshot = snapshot.file_name(), "resetting the metadata log");
@@ -339,7 +375,7 @@ impl Store {
     }
 
     fn fail_corrupt(&mut self, problem: &str) {
-        let log_dir = self.directory.parent().unwrap_or(&self.directory).display();
+        let log_dir = self.log_dir().display();
         self.io.fail(format!(
             "{problem}. Restore the directory from a backup or, if other controllers have the log, \
              remove meta.properties and __cluster_metadata-0 from {log_dir} and format it again"
@@ -444,10 +480,15 @@ impl Store {
     }
 
     /// Replaces the log with the fetched snapshot. A crash leaves either the old log, or the
-    /// snapshot and an empty log.
-    pub(crate) fn install_snapshot(&mut self, id: SnapshotId, effects: &mut Effects<Message>) {
+    /// snapshot and an empty log. A snapshot that contradicts `committed` is rejected.
+    pub(crate) fn install_snapshot(
+        &mut self,
+        id: SnapshotId,
+        committed: Image,
+        effects: &mut Effects<Message>,
+    ) {
         assert!(self.truncation.is_none(), "truncations do not overlap");
-        self.downloader.finish(id, &mut self.io, effects);
+        self.downloader.finish(id, committed, &mut self.io, effects);
     }
 
     // Writing.
@@ -593,11 +634,46 @@ impl Store {
         self.submit_log_effects(effects);
     }
 
+    /// Updates [`COMMITTED_FILE`] in the background. Only no-op records lie between `changed` and
+    /// `committed`.
+    pub(crate) fn store_committed(
+        &mut self,
+        now: Now,
+        (committed, changed): (Offset, Offset),
+        effects: &mut Effects<Message>,
+    ) {
+        // During a truncation, the durable records may be those that it removes.
+        let Some(log) = self.log.as_ref().filter(|_| self.truncation.is_none()) else { return };
+        let durable = committed.min(log.flushed_end_offset());
+        self.committed_file.update(now.mono, (durable, changed), &mut self.io, effects);
+    }
+
     // Closing.
 
-    /// Closes the log and records a positive `committed` offset in [`COMMITTED_FILE`].
+    /// Writes `message` to [`CONFLICT_FILE`], and then fails with it.
+    pub(crate) fn fail_for_good(&mut self, message: String, effects: &mut Effects<Message>) {
+        let (path, mut out) = (self.directory.join(CONFLICT_FILE), Vec::new());
+        let file = AtomicFile::replace(path, format!("{message}\n"), Step::WriteConflict, &mut out);
+        self.conflict_write = Some((file, message));
+        self.io.submit_all(out, effects);
+    }
+
+    fn on_conflict_step(&mut self, result: IoResult<()>, effects: &mut Effects<Message>) {
+        let mut out = Vec::new();
+        let (file, message) = self.conflict_write.as_mut().expect("a write is in flight");
+        match file.on_done(result, Step::WriteConflict, &mut out) {
+            Ok(false) => self.io.submit_all(out, effects),
+            Ok(true) => self.io.fail(message.clone()),
+            Err(cause) => {
+                tracing::warn!(%cause, "failed to write {CONFLICT_FILE}");
+                self.io.fail(message.clone());
+            }
+        }
+    }
+
+    /// Closes the log and records the `committed` offset in [`COMMITTED_FILE`].
     pub(crate) fn close(&mut self, now: Now, committed: Offset, effects: &mut Effects<Message>) {
-        self.committed = committed;
+        self.closing = Closing::Log(committed);
         match &mut self.log {
             Some(log) if log.state() == LogState::Open => {
                 log.flush_turn(now, &mut self.log_effects);
@@ -609,27 +685,33 @@ impl Store {
         }
     }
 
-    fn write_committed(&mut self, committed: Offset, effects: &mut Effects<Message>) {
-        let (path, mut out) = (self.directory.join(COMMITTED_FILE), Vec::new());
-        let file =
-            AtomicFile::replace(path, format!("{committed}\n"), Step::WriteCommitted, &mut out);
-        self.committed_write = Some(file);
-        self.io.submit_all(out, effects);
+    fn finish_closing(&mut self, committed: Offset, effects: &mut Effects<Message>) {
+        if self.committed_file.is_writing() {
+            self.closing = Closing::LogClosed(committed);
+        } else if committed > self.committed_file.stored() {
+            self.closing = Closing::LastWrite;
+            self.committed_file.store(committed, &mut self.io, effects);
+        } else {
+            self.io.emit(StoreEvent::Closed);
+        }
     }
 
     fn on_committed_step(&mut self, result: IoResult<()>, effects: &mut Effects<Message>) {
-        let mut out = Vec::new();
-        let file = self.committed_write.as_mut().expect("a write is in flight");
-        match file.on_done(result, Step::WriteCommitted, &mut out) {
-            Ok(false) => {}
-            Ok(true) => self.io.emit(StoreEvent::Closed),
-            // The log itself is closed. The next start only loses a corruption check.
-            Err(cause) => {
-                tracing::warn!(%cause, "failed to write {COMMITTED_FILE}");
-                self.io.emit(StoreEvent::Closed);
+        match self.committed_file.on_step(result, &mut self.io, effects) {
+            None => return,
+            Some(Ok(())) => {}
+            // The earlier offset stays valid. The log itself reports a full disk.
+            Some(Err(cause)) if cause.kind == IoErrorKind::NoSpace => {}
+            Some(Err(cause)) if self.closing == Closing::NotBegun => {
+                self.io.check::<()>(Err(cause));
             }
+            Some(Err(cause)) => tracing::warn!(%cause, "failed to write {COMMITTED_FILE}"),
         }
-        self.io.submit_all(out, effects);
+        match self.closing {
+            Closing::NotBegun | Closing::Log(_) => {}
+            Closing::LogClosed(committed) => self.finish_closing(committed, effects),
+            Closing::LastWrite => self.io.emit(StoreEvent::Closed),
+        }
     }
 
     // Timers and completions.
@@ -637,10 +719,12 @@ impl Store {
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let log = self.log.as_ref().and_then(Log::next_timer);
         let election = self.election_write.as_ref().and_then(ElectionWrite::next_timer);
-        [log, election, self.retry_at].into_iter().flatten().min()
+        [log, election, self.retry_at, self.committed_file.next_timer()].into_iter().flatten().min()
     }
 
     pub(crate) fn on_timer(&mut self, now: Now, effects: &mut Effects<Message>) {
+        // The end of the turn starts the write or sets the timer again.
+        self.committed_file.cancel_timer();
         if let Some(write) = &mut self.election_write {
             write.on_timer(now.mono, &mut self.io, effects);
         }
@@ -696,9 +780,13 @@ impl Store {
                     io.emit(StoreEvent::ElectionWritten);
                 }
             }
-            Step::ReadCommitted { has_log } => {
-                self.recover(has_log, parse_committed(&outcome.read()?), effects);
+            Step::ReadCommitted { has_log, is_required } => {
+                self.committed_file.on_read(&outcome.read()?);
+                let required = if is_required { self.stored_committed() } else { Offset(0) };
+                self.recover(has_log, required, effects);
             }
+            Step::ReadConflict => io.fail(String::from_utf8_lossy(&outcome.read()?).trim().into()),
+            Step::WriteConflict => self.on_conflict_step(outcome.done(), effects),
             Step::WriteCommitted => self.on_committed_step(outcome.done(), effects),
             Step::ReadSnapshot => io.emit(StoreEvent::SnapshotRead(outcome.read()?)),
             Step::ReadSnapshotHead(id) => {
@@ -747,9 +835,9 @@ impl Store {
                 LogEvent::NoSpace { cause } => {
                     tracing::warn!(%cause, "waiting for disk space to open the metadata log");
                 }
-                LogEvent::Closed { end_offset } if self.committed > Offset(0) => {
+                LogEvent::Closed { end_offset } if let Closing::Log(committed) = self.closing => {
                     // On a full disk the local log can end below the high watermark.
-                    self.write_committed(self.committed.min(end_offset), effects);
+                    self.finish_closing(committed.min(end_offset), effects);
                 }
                 // The next start recovers the log in either case.
                 LogEvent::Closed { .. } | LogEvent::NotClosed { .. } => {
@@ -765,12 +853,4 @@ impl Store {
     fn submit_log_effects(&mut self, effects: &mut Effects<Message>) {
         self.io.submit_all(self.log_effects.drain(..).map(|effect| effect.map(Step::Log)), effects);
     }
-}
-
-fn parse_committed(bytes: &[u8]) -> Offset {
-    let content = String::from_utf8_lossy(bytes);
-    Offset(content.trim().parse().unwrap_or_else(|_| {
-        tracing::warn!(?content, "ignoring invalid {COMMITTED_FILE}");
-        0
-    }))
 }

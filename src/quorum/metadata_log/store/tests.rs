@@ -79,7 +79,7 @@ impl Driver {
                 let newest = ids.max().unwrap_or(SnapshotId::BOOTSTRAP);
                 let exists = files.iter().any(|(name, _)| name.ends_with(".log"));
                 let has_checkpoint = files.iter().any(|(name, _)| name == COMMITTED_FILE);
-                self.store.open_log(exists, newest, has_checkpoint, effects);
+                self.store.open_log(exists, newest, (has_checkpoint, true), effects);
             }
             StoreEvent::Opened => {
                 let (start, _) = self.store.offsets();
@@ -170,7 +170,7 @@ impl Driver {
                 store.write_snapshot_chunk((id, 0), bytes.clone(), effects);
                 store.write_snapshot_chunk((id, 0), bytes.slice(..half), effects);
                 store.write_snapshot_chunk((id, half as u64), bytes.slice(half..), effects);
-                store.install_snapshot(id, effects);
+                store.install_snapshot(id, metadata::Image::default(), effects);
             }
         }
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use base::{LeaderEpoch, NodeId, Offset};
 use protocol::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest,
-    EndQuorumEpochResponse, ErrorCode, VoteRequest, VoteResponse, begin_quorum_epoch_request,
-    begin_quorum_epoch_response, end_quorum_epoch_request, end_quorum_epoch_response, vote_request,
-    vote_response,
+    EndQuorumEpochResponse, ErrorCode, PrivateEnvelope, VoteRequest, VoteResponse,
+    begin_quorum_epoch_request, begin_quorum_epoch_response, end_quorum_epoch_request,
+    end_quorum_epoch_response, vote_request, vote_response,
 };
 use raft::{EpochOffset, ReplicaKey, Reply, ReplyBody, RequestBody, VoterEndpoint};
 
@@ -88,6 +88,10 @@ fn recipient(id: i32, directory: base::Uuid) -> Option<ReplicaKey> {
 
 pub(super) fn decode_vote(request: &VoteRequest, _version: i16) -> Decoded {
     let partition = partition_of!(request).ok_or(ErrorCode::INVALID_REQUEST)?;
+    if PrivateEnvelope::find_in(&request.unknown_tags).is_some_and(|it| it.has_other_history) {
+        let body = RequestBody::Conflict { voter: NodeId(partition.replica_id) };
+        return raft_request(request.cluster_id.as_deref(), body);
+    }
     let vote = raft::VoteRequest {
         epoch: LeaderEpoch(partition.replica_epoch),
         candidate: ReplicaKey {
@@ -123,6 +127,20 @@ pub(super) fn vote(cluster_id: Option<&str>, vote: &raft::VoteRequest) -> VoteRe
         topics: topics_of!(vote_request, partition),
         ..VoteRequest::default()
     }
+}
+
+/// To a node that ignores the private field, this is a PreVote in an epoch that is over.
+pub(super) fn conflict(cluster_id: Option<&str>, sender: NodeId) -> VoteRequest {
+    let pre_vote = raft::VoteRequest {
+        epoch: LeaderEpoch(0),
+        candidate: ReplicaKey { id: sender, directory: base::Uuid::ZERO },
+        voter: None,
+        log_end: EpochOffset::default(),
+        pre_vote: true,
+    };
+    let mut request = vote(cluster_id, &pre_vote);
+    PrivateEnvelope::update(&mut request.unknown_tags, |it| it.has_other_history = true);
+    request
 }
 
 pub(super) fn vote_response(

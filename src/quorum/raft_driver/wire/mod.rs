@@ -106,12 +106,13 @@ impl<R: Request> Response<R> {
 /// Converts an outbound request. A Fetch carries `clock`.
 pub(crate) fn encode_request(request: &raft::Request, clock: ClockReport) -> PeerRequest {
     use raft::RequestBody::{
-        AddVoter, ApiVersions, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, RemoveVoter,
-        UpdateVoter, Vote,
+        AddVoter, ApiVersions, BeginQuorumEpoch, Conflict, EndQuorumEpoch, Fetch, FetchSnapshot,
+        RemoveVoter, UpdateVoter, Vote,
     };
     let cluster_id = request.cluster_id.as_deref();
     match &request.body {
         Vote(vote) => PeerRequest::new(election::vote(cluster_id, vote)),
+        Conflict { voter } => PeerRequest::new(election::conflict(cluster_id, *voter)),
         BeginQuorumEpoch { epoch, leader, endpoints, voter } => {
             PeerRequest::new(election::begin(cluster_id, *epoch, *leader, endpoints, *voter))
         }

@@ -104,6 +104,7 @@ fn frame_of(body: &RequestBody, version: Option<i16>) -> RequestFrame {
             frame(version, &voters::update(cluster, *epoch, voter))
         }
         RequestBody::ApiVersions { voter } => frame(version, &voters::api_versions(None, *voter)),
+        RequestBody::Conflict { voter } => frame(version, &election::conflict(None, *voter)),
     }
 }
 
@@ -247,6 +248,16 @@ fn kafka_3_9_can_receive_every_request_but_a_pre_vote() {
     assert_eq!(encode(RequestBody::Vote(vote)), Err(network::PeerError::NotCarried));
     let versions: Vec<_> = requests.into_iter().map(encode).collect();
     assert_eq!(versions, [1, 1, 17, 17, 1, 0, 0, 0].map(Ok));
+}
+
+#[test]
+fn a_conflict_is_a_pre_vote_with_a_private_field() {
+    let request = election::conflict(None, NodeId(3));
+    assert!(request.topics[0].partitions[0].pre_vote);
+    assert_eq!(request.unknown_tags.get(10_011).map(|it| it.to_vec()), Some(vec![1, 8, 1, 1]));
+    let body = RequestBody::Conflict { voter: NodeId(3) };
+    let decoded = decode_request(&frame(None, &request));
+    assert_eq!(decoded, Ok(Ok(raft::Request { cluster_id: None, body })));
 }
 
 #[test]

@@ -25,6 +25,7 @@ enum Operation {
 
 pub(super) struct Disk {
     pub(super) election: Option<ElectionState>,
+    committed: Offset,
     /// Oldest first; never empty.
     snapshots: Vec<SnapshotState>,
     durable: Vec<Batch>,
@@ -43,6 +44,7 @@ impl Disk {
     pub(super) fn new(snapshot: SnapshotState) -> Self {
         Self {
             election: None,
+            committed: Offset(0),
             snapshots: vec![snapshot],
             durable: Vec::new(),
             log: Vec::new(),
@@ -64,6 +66,15 @@ impl Disk {
         let end = newest.id.end_offset;
         for batch in self.log.iter().filter(|batch| batch.header().base_offset >= end) {
             raft.on_batch(batch).expect("valid batch");
+        }
+        raft.restore_committed(self.committed);
+    }
+
+    /// Stores as much of the offset as is durable.
+    pub(super) fn store_committed(&mut self, offset: Offset) {
+        let durable = self.durable.last().map(|batch| batch.header().next_offset());
+        if let Some(durable) = durable.filter(|_| self.synced >= self.truncated) {
+            self.committed = self.committed.max(offset.min(durable));
         }
     }
 

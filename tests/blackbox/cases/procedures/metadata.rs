@@ -148,6 +148,7 @@ fn start_with_a_lost_topic() -> Broker {
     let mut node = start_with_a_topic();
     node.lose_power(Unsynced::Lost);
     back_up_and_damage(&node);
+    shell(&node, &format!("rm {LOG}/{}", quoted("committed-offset-checkpoint"))).ok();
     node.start_and_wait();
     node.await_log(quoted("partition=__cluster_metadata-0"));
     await_that("the log is stray", || !strays(&node.data()).is_empty());

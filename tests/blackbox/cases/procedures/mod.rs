@@ -1,6 +1,7 @@
 //! The power campaign on real file systems, with a case for each procedure of `docs/recovery.md`.
 
 mod disks;
+mod histories;
 mod logs;
 mod metadata;
 mod operator;
@@ -98,6 +99,15 @@ const PROCEDURES: &[(&str, &[&str])] = &[
             "procedures::metadata::newer_damage_is_repaired_from_a_backup",
             "procedures::metadata::newer_damage_is_repaired_without_a_backup",
             "procedures::metadata::broker_fetches_its_metadata_again",
+        ],
+    ),
+    (
+        "Resolve two metadata histories",
+        &[
+            "procedures::histories::static_quorum_returns_to_the_earlier_history",
+            "procedures::histories::dynamic_quorum_returns_to_the_earlier_history",
+            "procedures::histories::quorum_keeps_the_later_history",
+            "procedures::histories::broker_gives_up_its_history",
         ],
     ),
 ];
