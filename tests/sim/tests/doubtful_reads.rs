@@ -97,6 +97,8 @@ fn a_start_succeeds_although_every_first_read_is_short() {
 fn records_that_follow_a_failed_sync_and_a_restart_survive_a_power_loss() {
     let (mut cluster, mut faults) = (synced_topic(1), FaultPlan::fault_free());
     cluster.write("t", ("before", None));
+    // The files that follow the first write are synced too, so the next sync is the segment's.
+    cluster.run_ms(1_100);
     let connection = cluster.connect(0);
     let _unanswered = cluster.send(connection, 12, &request(1, 5_000));
     faults.disk.sync_errors_per_million = 1_000_000;
