@@ -161,7 +161,9 @@ impl<'a> Client<'a> {
                         == (index, state.leader.0, state.leader_epoch.0)
                 });
             self.keep_busy(PUBLICATION_MS);
-            if is_listed {
+            // A reassignment may have moved the leader meanwhile.
+            if is_listed && self.cluster.partition(topic, index).leader_epoch == state.leader_epoch
+            {
                 return Ok(leader);
             }
         }

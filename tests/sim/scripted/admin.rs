@@ -71,11 +71,23 @@ impl Cluster {
     /// Requests dynamic configs, and returns the error code.
     #[track_caller]
     pub fn try_alter(&mut self, entity: Entity<'_>, configs: Configs<'_>) -> ErrorCode {
-        let (node, resource_type, name) = match entity {
-            Entity::Topic(name) => (self.any_broker(), 2, name.to_owned()),
-            Entity::Broker(node) => (node, 4, (node + 1).to_string()),
-            Entity::AllBrokers => (self.any_broker(), 4, String::new()),
-            Entity::Group(name) => (self.any_broker(), 32, name.to_owned()),
+        let node = if let Entity::Broker(node) = entity { node } else { self.any_broker() };
+        self.try_alter_through(node, entity, configs)
+    }
+
+    /// Like [`Self::try_alter`], with a connection to `node`.
+    #[track_caller]
+    pub fn try_alter_through(
+        &mut self,
+        node: usize,
+        entity: Entity<'_>,
+        configs: Configs<'_>,
+    ) -> ErrorCode {
+        let (resource_type, name) = match entity {
+            Entity::Topic(name) => (2, name.to_owned()),
+            Entity::Broker(node) => (4, (node + 1).to_string()),
+            Entity::AllBrokers => (4, String::new()),
+            Entity::Group(name) => (32, name.to_owned()),
         };
         let configs = configs.iter().map(|(name, value)| AlterableConfig {
             name: (*name).into(),

@@ -71,7 +71,9 @@ fn a_lower_limit_closes_clients_but_not_the_connections_of_followers() {
     cluster.run_ms(100);
     // The follower's long poll makes its connection the least recently used.
     let pings = open(&mut cluster, 4);
-    cluster.alter(Entity::Broker(0), &[("max.connections", "1")]);
+    // On the same broker, the request's own connection would compete for the place.
+    let error = cluster.try_alter_through(1, Entity::AllBrokers, &[("max.connections", "1")]);
+    assert_eq!(error, protocol::ErrorCode::NONE);
     cluster.run_ms(60_000);
     assert_eq!(count(&cluster, &pings), (4, 1), "the follower leaves the place to a client");
     assert_eq!(cluster.partition("t", 0).isr.len(), 2);
