@@ -115,6 +115,9 @@ fn missing_records_count_as_lost_unless_another_replica_has_deleted_them() {
         } else {
             [0, 2].into_iter().for_each(|node| cluster.stop(node));
             (0..3).for_each(|node| remove(&mut cluster, node, "t", 1..2));
+            // The replica that asks first counts the loss. A later one copies the gap.
+            cluster.start(1);
+            cluster.run_ms(100);
             [0, 2].into_iter().for_each(|node| cluster.start(node));
         }
         cluster.start(1);
