@@ -86,10 +86,11 @@ fn falsified_responses_are_detected() {
         let options = |seed| Options { seed, planted: Some(planted), ..Options::default() };
         let mut found =
             (0..SEEDS).filter_map(|seed| run(Scenario::node, options(seed)).outcome.err());
-        // A missing tombstone also breaks a second rule, and timing decides which a seed reports.
-        let is_second_rule = |report: &str| {
-            matches!(planted, PlantedFault::TombstoneRemovedEarly)
-                && report.contains("outlived its tombstone")
+        // These faults also break a second rule, and timing decides which a seed reports.
+        let is_second_rule = |report: &str| match planted {
+            PlantedFault::TombstoneRemovedEarly => report.contains("outlived its tombstone"),
+            PlantedFault::LogStartRegresses => report.contains("is not readable from 0"),
+            _ => false,
         };
         let found = found.find(|it| it.0.contains(expected) || !is_second_rule(&it.0));
         let found = found.unwrap_or_else(|| panic!("{planted:?} is not found")).0;
