@@ -168,11 +168,15 @@ impl Appender {
         (active.has_files && self.creating == 0).then_some(entries)
     }
 
+    /// Whether batches are queued, and no outcome of a write or a rollback will follow.
     #[inline]
-    pub(crate) fn can_write(&self, segments: &Segments) -> bool {
-        // A segment that starts beyond a gap gets its files once the previous one is sealed.
-        let is_ready = |write: &Write| write.start.segment <= segments.written_end();
-        !self.is_writing && self.rollback.is_none() && self.queued.front().is_some_and(is_ready)
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.is_writing && self.rollback.is_none() && !self.queued.is_empty()
+    }
+
+    /// A segment that starts beyond a gap gets its files once the previous one is sealed.
+    pub(crate) fn awaits_seal(&self, segments: &Segments) -> bool {
+        self.queued.front().is_some_and(|write| write.start.segment > segments.written_end())
     }
 
     /// Queues a batch of `bytes` for the end of the active segment.
@@ -222,7 +226,7 @@ impl Appender {
         self.queued.get(usize::from(self.is_writing))
     }
 
-    /// Issues the oldest queued write. [`Self::can_write`] must hold.
+    /// Issues the oldest queued write. It must be [waiting](Self::is_waiting), but not for a seal.
     #[inline(always)]
     pub(crate) fn write(
         &mut self,

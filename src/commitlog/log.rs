@@ -284,7 +284,13 @@ impl Log {
         match self.lifecycle.operation_mut() {
             Some(Operation::Recovering(recovery)) => return recovery.retry(out),
             Some(Operation::Truncating(truncation)) => return truncation.retry(out),
-            Some(Operation::Renaming(rename)) => rename.start(&self.segments, &self.deleter, out),
+            Some(Operation::Renaming(rename)) => {
+                rename.start(&self.segments, &self.deleter, out);
+                // These wait for the rename, and nothing else starts them if it is undone.
+                if self.sealer.oldest().is_some() || self.epochs.needs_write() {
+                    self.schedule_retry(now);
+                }
+            }
             Some(Operation::Draining(_)) => {
                 self.invalidate_entries(self.segments.active().base, out);
                 self.checkpoints.remove_obsolete(&self.segments, out);

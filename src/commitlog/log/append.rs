@@ -163,10 +163,10 @@ impl Log {
         self.assert_offsets();
     }
 
-    /// Whether [`Log::flush_turn`] has a write to issue.
+    /// Whether [`Log::flush_turn`] has a write to issue, or a seal to start that the write needs.
     #[inline]
     pub fn needs_flush(&self) -> bool {
-        self.appender.can_write(&self.segments) && self.state() != LogState::Deleting
+        self.appender.is_waiting() && self.state() != LogState::Deleting
     }
 
     /// The bytes that are appended and not written yet.
@@ -187,7 +187,7 @@ impl Log {
         self.write_epochs(now, out);
         self.record_damage(out);
         self.seal_next(out);
-        if self.needs_flush() {
+        if self.needs_flush() && !self.appender.awaits_seal(&self.segments) {
             self.syncer.copy_next_write(&self.segments, &self.appender);
             self.appender.write(now, &mut self.segments, self.config.segment_bytes, out);
         }
@@ -414,7 +414,8 @@ impl Log {
             && self.invalidate_entries(base, out)
         {
             let is_urgent = self.state() != LogState::Open || self.syncer.is_requested_beyond(base);
-            if !is_urgent && self.sealer.is_unstarted() && self.defer_maintenance() {
+            let is_awaited = is_urgent || self.appender.awaits_seal(&self.segments);
+            if !is_awaited && self.sealer.is_unstarted() && self.defer_maintenance() {
                 return;
             }
             self.sealer.start();

@@ -105,6 +105,36 @@ fn a_kill_at_any_step_keeps_the_batches_behind_a_replicated_gap() {
 }
 
 #[test]
+fn a_write_beyond_a_wide_gap_starts_the_seal_that_it_waits_for() {
+    for earlier in [&[][..], &[0]] {
+        let (mut bench, far) = (Bench::create(config()), i64::from(i32::MAX) + 100);
+        bench.log.pace_maintenance();
+        earlier.iter().for_each(|offset| append_at(&mut bench, *offset, 1_000));
+        bench.run();
+        append_at(&mut bench, far, 1_000);
+        assert!(bench.log.needs_flush(), "the owner flushes no other log");
+        bench.run();
+        assert_eq!(bench.log.written_end_offset(), Offset(far + 2));
+    }
+}
+
+#[test]
+fn a_seal_that_a_full_disk_has_refused_outlasts_a_rename() {
+    let mut bench = Bench::create(config());
+    bench.disk.failing = Some(("sync", IoErrorKind::NoSpace));
+    [0, 2].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
+    bench.run();
+    assert!(bench.log.is_out_of_space());
+    bench.disk.failing = None;
+    bench.log.rename("t-0.moved", &mut bench.out);
+    bench.run();
+    bench.run_timer();
+    bench.log.resume();
+    bench.run_timer();
+    assert_eq!(bench.log.recovery_point(), Offset(2));
+}
+
+#[test]
 fn a_power_loss_before_the_sync_ends_the_log_at_the_gap_under_any_policy() {
     for compact in [false, true] {
         let config = LogConfig { compact, ..config() };

@@ -177,6 +177,23 @@ fn the_gaps_between_kafkas_segments_are_no_damage() {
 }
 
 #[test]
+fn a_follower_crosses_a_gap_that_fits_no_segment() {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.create_topic("t", &[DAMAGED], COMPACTED);
+    (0..3).for_each(|key| _ = cluster.write("t", (&key.to_string(), VALUE)));
+    cluster.stop(DAMAGED);
+    let (last, far) = (segments(&mut cluster, DAMAGED).remove(1), (1_i64 << 31) + 10);
+    let mut batch = cluster.world().disk(DAMAGED).peek(&last).expect("it exists").to_vec();
+    batch[..8].copy_from_slice(&far.to_be_bytes());
+    remove(&mut cluster, &last);
+    cluster.world().disk(DAMAGED).install(&last.with_file_name(format!("{far:020}.log")), &batch);
+    cluster.start(DAMAGED);
+    cluster.move_leader("t", &[DAMAGED, 0]);
+    cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
+    assert_eq!(stored(&mut cluster, 0).last(), Some(&(far, "2".to_owned())));
+}
+
+#[test]
 fn a_replica_whose_cleaner_lags_brings_no_deleted_key_back() {
     let mut cluster = Cluster::with_brokers(2, BROKER);
     cluster.alter(Entity::Broker(0), &[("log.cleaner.backoff.ms", "3600000")]);
