@@ -25,6 +25,8 @@ pub struct LogConfig {
     pub file_delete_delay: Duration,
     /// Whether records are promised to survive a power loss.
     pub is_durable: bool,
+    /// Whether even a sole replica ends at a gap that a crash has left (decision 0013).
+    pub ends_at_gap: bool,
     /// `retention.ms`; `None` is unlimited.
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` is unlimited.
@@ -92,6 +94,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             file_delete_delay: Duration::from_secs(60),
             is_durable: false,
+            ends_at_gap: false,
             retention_ms: Some(7 * 24 * 3600 * 1000),
             retention_bytes: None,
             delete_by_retention: true,

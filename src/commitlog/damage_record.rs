@@ -76,6 +76,10 @@ impl DamageRecord {
         self.in_flight.is_some()
     }
 
+    pub(crate) fn is_creating(&self) -> bool {
+        matches!(self.in_flight, Some(Change::Create(_)))
+    }
+
     /// Issues the next change that makes the markers equal to `findings`, if there is one. New
     /// markers are durable before any is removed, because one can replace another.
     pub(crate) fn update(

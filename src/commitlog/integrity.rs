@@ -9,18 +9,23 @@ use base::{Offset, SortedMap, SortedSet};
 use crate::damage_record::Finding;
 use crate::segments::Segments;
 
-/// Every key is the base offset of a segment, except in `traces`.
+/// Every key is the base offset of a segment, except in `traces` and `lost_starts`.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
     pub(crate) damaged: SortedMap<Offset, Damage>,
     /// Something has failed to read these.
     pub(crate) suspects: SortedSet<Offset>,
+    /// The `.log` of these may be gone even for the log's own reference, which can hold it open.
+    pub(crate) maybe_gone: SortedSet<Offset>,
     /// An operator has asked for a check of these.
     pub(crate) requested: SortedSet<Offset>,
     /// A segment checkpoint has let recovery skip bytes of these.
     pub(crate) unverified: SortedSet<Offset>,
     /// These were found at startup, and are not yet known to reach the next segment.
     pub(crate) unchecked_ends: SortedSet<Offset>,
+    /// A crash has taken the end of these, and the log has stayed as its partition's only replica.
+    /// The metadata may have been stale, so they are checked if there is another after all.
+    pub(crate) shortened: SortedSet<Offset>,
     /// The offsets at which a marker or an orphaned index shows that a segment once began. Each
     /// stays until the end of the segment before it has been checked.
     pub(crate) traces: SortedSet<Offset>,
@@ -28,6 +33,10 @@ pub(crate) struct Integrity {
     pub(crate) is_start_in_doubt: bool,
     /// Remote storage lacks the records from here up to the first segment.
     pub(crate) uncopied_from: Option<Offset>,
+    /// For several seconds, no replica has supplied any of the records that the log lacks.
+    pub(crate) has_no_source: bool,
+    /// The earlier log start offsets since which only records that no replica has were dropped.
+    pub(crate) lost_starts: SortedSet<Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +74,7 @@ impl DamageKind {
 impl Integrity {
     pub(crate) fn has_checks(&self) -> bool {
         !(self.suspects.is_empty()
+            && self.maybe_gone.is_empty()
             && self.requested.is_empty()
             && self.unchecked_ends.is_empty()
             && self.unverified.is_empty())
@@ -105,7 +115,9 @@ impl Integrity {
     pub(crate) fn retain(&mut self, segments: &Segments) {
         let exists = |base: &Offset| segments.index_of(*base).is_some();
         self.damaged.retain(|base, it| exists(base) && it.from < segments.end_offset());
+        self.has_no_source &= !self.damaged.is_empty();
         self.suspects.retain(exists);
+        self.maybe_gone.retain(exists);
         self.requested.retain(exists);
         self.unverified.retain(exists);
         self.unchecked_ends.retain(|base| exists(base) && *base < segments.active().base);

@@ -106,6 +106,8 @@ pub struct Log {
     cleaner: Cleaner,
     integrity: Integrity,
     damage_record: DamageRecord,
+    /// Whether [`Log::set_replicated`] has declared it to be the replica of a partition.
+    is_replica: bool,
     deleter: SegmentDeleter,
     pacing: Pacing,
     uploads: UploadLoader,
@@ -178,6 +180,7 @@ impl Log {
             cleaner: Cleaner::default(),
             integrity: Integrity::default(),
             damage_record: DamageRecord::default(),
+            is_replica: false,
             deleter: SegmentDeleter::default(),
             pacing: Pacing::Off,
             expiry: ExpiryGuard::Off,

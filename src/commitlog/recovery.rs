@@ -98,6 +98,8 @@ pub(crate) struct Recovered {
     pub(crate) deleted_files: Vec<FileRef>,
     /// The segments that must be checked for a gap after them.
     pub(crate) unchecked_ends: SortedSet<Offset>,
+    /// The segments of a sole replica whose end a crash has taken.
+    pub(crate) shortened: SortedSet<Offset>,
     pub(crate) findings: SortedSet<Finding>,
     pub(crate) record: DamageRecord,
     pub(crate) checkpoints: Vec<CheckpointName>,
@@ -163,6 +165,7 @@ pub(crate) struct Recovery {
     record: DamageRecord,
     /// Whether this is known to be the only log of its partition. A future replica is not.
     is_sole_replica: bool,
+    shortened: SortedSet<Offset>,
     /// Whether changes are in progress that must be durable before the log is open.
     must_sync_directory: bool,
     cases: Cases,
@@ -344,6 +347,7 @@ impl Recovery {
             findings: SortedSet::new(),
             record: DamageRecord::default(),
             is_sole_replica: false,
+            shortened: SortedSet::new(),
             must_sync_directory: false,
             cases: Cases::default(),
         }

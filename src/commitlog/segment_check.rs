@@ -17,6 +17,8 @@ use crate::segments::Segments;
 /// Why a segment is checked. The more urgent reasons are ordered first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckReason {
+    /// A file was not found. One byte is read through the log's own reference to the `.log`.
+    Presence,
     /// A reader has failed. The check reads what that has read, through the page cache.
     Suspicion,
     /// The log has opened with the trace of a later segment. The check is that of `End`.
@@ -49,7 +51,7 @@ pub struct SegmentCheck {
     pub(crate) reason: CheckReason,
     /// The log's own reference, which identifies the segment.
     pub(crate) original: FileRef,
-    /// A new reference, because an open descriptor would hide the removal of the file.
+    /// Mostly a new reference, because an open descriptor would hide the removal of the file.
     pub(crate) file: FileRef,
     pub(crate) offsets: Range<Offset>,
     pub(crate) bytes: u32,
@@ -98,9 +100,10 @@ impl SegmentCheck {
         });
         Self {
             reason,
-            file: match reason.is_uncached() {
-                true => FileRef::uncached(&*original.path()),
-                false => FileRef::new(&*original.path()),
+            file: match reason {
+                CheckReason::Presence => original.clone(),
+                _ if reason.is_uncached() => FileRef::uncached(&*original.path()),
+                _ => FileRef::new(&*original.path()),
             },
             original,
             offsets: segment.base..segments.end_of(index),
@@ -137,6 +140,7 @@ impl SegmentCheck {
     /// What to read for [`Self::on_read`], or `None` if the check is complete.
     pub fn next_read(&self) -> Option<FileSlice> {
         let (position, length) = self.scanner.next_read().filter(|_| self.fault.is_none())?;
+        let length = if self.reason == CheckReason::Presence { 1 } else { length };
         self.last_entry.clone().or(Some(FileSlice { file: self.file.clone(), position, length }))
     }
 
@@ -149,6 +153,10 @@ impl SegmentCheck {
             return;
         }
         self.fault = match result {
+            Ok(_) if self.reason == CheckReason::Presence => {
+                self.scanner = Scanner::checking(0, 0, self.tuning);
+                None
+            }
             Ok(bytes) => (!self.scan(&bytes)).then_some(Fault::Invalid),
             Err(cause) if cause.kind == IoErrorKind::NotFound => Some(Fault::NotFound),
             Err(cause) => Some(Fault::Unreadable(cause.to_string())),

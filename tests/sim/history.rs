@@ -347,6 +347,11 @@ impl PartitionHistory {
         self.cycle > 0
     }
 
+    /// Whether a power loss may have taken the end of a segment, and left the later ones.
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.cycle > 0 && !self.is_synced
+    }
+
     /// The same partition of a recreated topic. Requests in flight may reach it, because older
     /// versions identify topics by name.
     fn recreated(&self, incarnation: Incarnation) -> Self {

@@ -63,6 +63,7 @@ impl PartitionConfig {
             index_interval_bytes: unsigned(config.index_interval_bytes),
             file_delete_delay: millis(config.file_delete_delay_ms),
             is_durable: false,
+            ends_at_gap: false,
             retention_ms: (config.retention_ms >= 0).then_some(config.retention_ms),
             retention_bytes: u64::try_from(config.retention_bytes).ok(),
             delete_by_retention: config.delete,
@@ -119,7 +120,9 @@ impl PartitionConfig {
             tiering => tiering,
         };
         let is_durable = self.flush_messages != i64::MAX || self.flush_after.is_some();
-        LogConfig { tiering, may_become_tiered, is_durable, ..self.log.clone() }
+        // A synced topic has acknowledged nothing after a gap, and replayed state needs a prefix.
+        let ends_at_gap = self.flush_messages <= 1 || is_excluded;
+        LogConfig { tiering, may_become_tiered, is_durable, ends_at_gap, ..self.log.clone() }
     }
 
     /// The validation rules for a batch that is produced at `now_ms`.

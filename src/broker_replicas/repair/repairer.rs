@@ -25,7 +25,8 @@ use crate::logs::{LogManager, ManagedLog};
 
 /// After this many failed attempts in a row, the log stops waiting for its repair.
 const FAILURES_MAX: u32 = 4;
-/// After this many, in about ten seconds, readers stop waiting at gaps that may be harmless.
+/// After this many, in about ten seconds, readers stop waiting at gaps that may be harmless, and
+/// consumers at the earliest offset stop waiting for the first records.
 const GAP_FAILURES_MAX: u32 = 5;
 /// How long incomplete replicas stay out of their ISRs. Each has to catch up afterwards.
 const HOLD_MAX: Duration = Duration::from_secs(300);
@@ -179,6 +180,10 @@ impl Repairer {
             self.damaged.remove(&key);
             return None;
         };
+        if log.is_assessing_damage() {
+            self.damaged.insert(key, Retry { due_at: now + POLL_INTERVAL, ..retry });
+            return None;
+        }
         let Some(_permit) = cx.setup.shared.rewrites.try_borrow(1) else {
             self.wake_at = Some(now + backoff(0));
             return None;
@@ -261,7 +266,25 @@ impl Step<'_, '_> {
                 GiveUp::NeedsRewrite => Some(Stage::Starting(None)),
                 GiveUp::KeptCorrupt | GiveUp::Done => None,
             },
-            Some(Outcome::NoIntactCopy | Outcome::Undecided) => None,
+            Some(Outcome::NoIntactCopy | Outcome::Undecided) => {
+                if attempt.retry.failures >= GAP_FAILURES_MAX {
+                    self.serve_intact_records();
+                }
+                None
+            }
+        }
+    }
+
+    fn serve_intact_records(&mut self) {
+        let log = &mut self.storage.logs_mut()[self.token];
+        let from = log.log_start_offset();
+        if log.set_without_source(true)
+            && let Some(to) = log.first_intact_for(from)
+        {
+            tracing::warn!(
+                partition = %log.partition(), %from, %to,
+                "no live replica has the first records; consumers from the earliest offset skip them"
+            );
         }
     }
 
@@ -401,7 +424,9 @@ impl Step<'_, '_> {
         attempt.obstacle = match &outcome {
             Outcome::Found { source, batches } => {
                 attempt.source = *source;
-                if !batches.is_empty() && log.is_doubtful(fetch.wanted.start) {
+                let is_confirmed = !batches.is_empty() && log.is_doubtful(fetch.wanted.start);
+                self.storage.logs_mut()[self.token].set_without_source(false);
+                if is_confirmed {
                     self.storage.logs_mut()[self.token].confirm_gap(fetch.wanted.start);
                     self.storage.logs_mut().on_integrity_changed(self.token);
                 }

@@ -127,7 +127,7 @@ impl Reader {
                 }
                 Ok(()) => Ok(()),
                 Err(error) => {
-                    self.read_remote(cx, logs, (token, error), (mode, part), budget, fetched)
+                    self.read_elsewhere(cx, logs, (token, error), (mode, part), budget, fetched)
                 }
             };
         };
@@ -156,9 +156,10 @@ impl Reader {
         Ok(())
     }
 
-    /// Serves a consumer for which the local log has returned `error`, if its offset is remote.
+    /// Serves a consumer for which the local log has returned `error`, if its offset is remote, or
+    /// is the earliest one of a log that has lost its first records.
     #[cold]
-    fn read_remote(
+    fn read_elsewhere(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
@@ -168,6 +169,12 @@ impl Reader {
         fetched: &mut Fetched,
     ) -> Result<(), (Token, Blocker)> {
         let (log, committed) = (&logs[token], mode.read_committed);
+        let request = read_request(mode, part, budget, log.readable_end(committed));
+        if mode.source != FetchSource::Repair
+            && let Some(offset) = log.first_intact_for(part.offset)
+        {
+            return read_later(cx, logs, token, ReadRequest { offset, ..request }, mode, fetched);
+        }
         if error != ErrorCode::OFFSET_OUT_OF_RANGE || !log.is_remote(part.offset) {
             *fetched = Fetched::rejected(error);
             if mode.source == FetchSource::Repair
@@ -181,7 +188,6 @@ impl Reader {
             }
             return Ok(());
         }
-        let request = read_request(mode, part, budget, log.readable_end(committed));
         match self.remote.read(cx, (token, log), request, committed) {
             RemoteRead::Records(records) => {
                 // The cache may have no room for more.
@@ -207,15 +213,27 @@ impl Reader {
             }
             RemoteRead::Local => {
                 let request = ReadRequest { offset: log.local_log_start_offset(), ..request };
-                if let Err(error) = read_records(cx, logs, token, request, committed, fetched)? {
-                    *fetched = Fetched::rejected(error);
-                }
-                return Ok(());
+                return read_later(cx, logs, token, request, mode, fetched);
             }
         }
         fetched.is_remote = true;
         Ok(())
     }
+}
+
+/// Answers a consumer with the local records after offsets that have none.
+fn read_later(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    request: ReadRequest,
+    mode: &FetchMode,
+    fetched: &mut Fetched,
+) -> Result<(), (Token, Blocker)> {
+    if let Err(error) = read_records(cx, logs, token, request, mode.read_committed, fetched)? {
+        *fetched = Fetched::rejected(error);
+    }
+    Ok(())
 }
 
 /// Whether a follower is sent a high watermark at once, even without records.

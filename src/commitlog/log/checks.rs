@@ -10,15 +10,23 @@ use crate::config::Tiering;
 use crate::integrity::{Damage, DamageKind};
 use crate::lifecycle::Operation;
 use crate::searcher::ReadError;
+use crate::segment::Segment;
 use crate::segment_check::{CheckReason, Fault, SegmentCheck};
 
 pub(super) const FILES_ARE_MISSING: &str = "segment files are missing";
+const A_FILE_IS_MISSING: &str = "a file is missing";
 
 impl Log {
     /// Sets [`crate::LogConfig::is_replicated`], also for a recovery that has just begun.
     /// That judges the batches by the partition's leader `epoch`.
     pub fn set_replicated(&mut self, is_replicated: bool, epoch: LeaderEpoch) {
         let was_replicated = std::mem::replace(&mut self.config.is_replicated, is_replicated);
+        self.is_replica = true;
+        if is_replicated && !self.integrity.shortened.is_empty() && self.lifecycle.is_idle() {
+            let shortened = std::mem::take(&mut self.integrity.shortened);
+            self.integrity.unchecked_ends.extend(shortened);
+            self.integrity.retain(&self.segments);
+        }
         if is_replicated
             && !was_replicated
             && self.lifecycle.is_idle()
@@ -77,6 +85,16 @@ impl Log {
         self.integrity.missing().next().is_some()
     }
 
+    /// Whether a repair has to wait, because the extent of the damage is being examined or stored.
+    pub fn is_assessing_damage(&self) -> bool {
+        !self.integrity.maybe_gone.is_empty() || self.damage_record.is_in_flight()
+    }
+
+    /// Whether the owner attends to damage. That of the metadata log or a future replica does not.
+    pub(super) fn is_repairable(&self) -> bool {
+        self.is_replica || self.config.is_replicated
+    }
+
     /// Whether [`Log::due_check`] has a result.
     #[inline]
     pub fn has_due_checks(&self) -> bool {
@@ -129,6 +147,7 @@ impl Log {
             integrity.traces.iter().filter_map(|it| segments.get(segments.index_containing(*it)));
         let traced = traced.find(|it| integrity.unchecked_ends.contains(&it.base));
         let queues = [
+            (CheckReason::Presence, integrity.maybe_gone.first()),
             (CheckReason::Suspicion, integrity.suspects.first()),
             (CheckReason::Trace, traced.map(|it| &it.base)),
             (CheckReason::End, integrity.unchecked_ends.first()),
@@ -142,7 +161,7 @@ impl Log {
     /// such segment, or files are changing their names.
     pub fn start_check(&self, reason: CheckReason, from: Offset) -> Option<SegmentCheck> {
         let index = self.segments.index_from(from);
-        (self.has_stable_names() && index < self.segments.len())
+        (self.may_check(reason) && index < self.segments.len())
             .then(|| SegmentCheck::new(&self.segments, index, reason, self.epoch_max()))
     }
 
@@ -150,12 +169,19 @@ impl Log {
     pub fn finish_check(&mut self, check: &SegmentCheck) {
         let base = check.base();
         let is_unchanged = |index: &usize| {
-            self.has_stable_names()
+            self.may_check(check.reason)
                 && self.segments[*index].used_log() == Some(&check.original)
                 && self.segments[*index].bytes >= check.bytes
                 && check.original.path() == check.file.path()
         };
         let Some(index) = self.segments.index_of(base).filter(is_unchanged) else { return };
+        if check.reason == CheckReason::Presence {
+            self.integrity.maybe_gone.remove(&base);
+            if check.fault == Some(Fault::NotFound) {
+                self.on_records_gone(index);
+            }
+            return;
+        }
         let integrity = &mut self.integrity;
         if check.reason.is_uncached() {
             integrity.unverified.remove(&base);
@@ -190,11 +216,43 @@ impl Log {
         self.add_damage(base, kind, check.reached, cause);
     }
 
-    /// Without another replica, there is nothing for readers to wait for.
+    /// One of the segment's files was not found by its name.
     pub(super) fn on_file_missing(&mut self, base: Offset) {
-        let kind =
-            if self.config.is_replicated { DamageKind::Unlinked } else { DamageKind::Corrupt };
-        self.add_damage(base, kind, base, "a file is missing");
+        self.add_damage(base, DamageKind::Unlinked, base, A_FILE_IS_MISSING);
+        if self.missing_until(base).is_none() {
+            self.integrity.maybe_gone.insert(base);
+        }
+        if !self.is_repairing() {
+            self.cleaner.abort();
+        }
+    }
+
+    /// No descriptor has the records of the segment at `index` either, so it becomes a placeholder.
+    /// One that is not sealed yet is checked again after its repair has failed.
+    fn on_records_gone(&mut self, index: usize) {
+        let (mut base, modified_ms) = (self.segments[index].base, self.segments[index].modified_ms);
+        self.add_damage(base, DamageKind::Unlinked, base, A_FILE_IS_MISSING);
+        // Whatever has removed one segment has often removed the next ones too.
+        let next = self.segments[index + 1..].iter().find(|it| it.bytes > 0).map(|it| it.base);
+        let sealed_end = self.sealer.sealed_end(&self.segments);
+        self.integrity.maybe_gone.extend(next.filter(|next| *next < sealed_end));
+        if base >= sealed_end {
+            return;
+        }
+        let (last, damaged) = (base, &mut self.integrity.damaged);
+        damaged.remove(&last);
+        let is_missing = |it: &usize| {
+            damaged.get(&self.segments[*it].base).is_some_and(|it| it.kind == DamageKind::Missing)
+        };
+        let first = index.checked_sub(1).filter(is_missing).unwrap_or(index);
+        base = self.segments[first].base;
+        let (kind, has_failed, is_end_unchecked) = (DamageKind::Missing, false, false);
+        damaged.insert(base, Damage { kind, from: base, has_failed, is_end_unchecked });
+        let old = self.segments.replace(first..=index, Segment::empty(base, modified_ms));
+        old.iter().for_each(Segment::revoke);
+        self.searcher.invalidate(&self.segments, base, last);
+        self.integrity.suspects.remove(&base);
+        self.integrity.retain(&self.segments);
     }
 
     /// Adds a placeholder for the records from `base` up to the next segment.
@@ -279,6 +337,11 @@ impl Log {
     /// have been restored from another topic.
     pub(super) fn epoch_max(&self) -> LeaderEpoch {
         self.epochs.latest().filter(|_| self.config.is_replicated).unwrap_or(LeaderEpoch(i32::MAX))
+    }
+
+    /// A segment cannot become a placeholder under the cleaner.
+    fn may_check(&self, reason: CheckReason) -> bool {
+        self.has_stable_names() && (reason != CheckReason::Presence || self.cleaner.is_idle())
     }
 
     pub(super) fn has_stable_names(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Routes the work on the record of damage, and applies its findings when the log opens.
 
 use base::{Now, SortedSet};
-use io_api::IoResult;
+use io_api::{IoErrorKind, IoResult};
 
 use super::{Handled, Log};
 use crate::damage_record::Finding;
@@ -62,6 +62,14 @@ impl Log {
         result: IoResult<()>,
         out: &mut LogEffects,
     ) -> Handled {
+        // The only replica must not give up its records because its whole directory is away.
+        if let Err(cause) = &result
+            && cause.kind == IoErrorKind::NotFound
+            && self.damage_record.is_creating()
+            && !self.config.is_replicated
+        {
+            return Ok(result?);
+        }
         self.damage_record.on_done(result)?;
         if self.damage_record.is_refused() && self.state() == LogState::Open {
             self.schedule_retry(now);

@@ -174,7 +174,7 @@ impl Log {
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
         self.replace_epochs(&old.epochs);
         self.highest_remote = old.highest_remote;
-        self.config.is_replicated = old.config.is_replicated;
+        (self.is_replica, self.config.is_replicated) = (old.is_replica, old.config.is_replicated);
         if self.config.is_replicated && self.log_start_offset() > Offset(0) {
             // The file must explain the segments that were deleted during the move.
             self.epochs.keep_from(self.segments[0].base);

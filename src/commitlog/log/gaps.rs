@@ -1,4 +1,5 @@
-//! Offsets without records that count as damage only if another replica has records there.
+//! Offsets without records that count as damage only if another replica has records there, and
+//! the gaps that readers may cross.
 
 use std::ops::Range;
 
@@ -51,6 +52,29 @@ impl Log {
             has_held_readers |= !std::mem::replace(&mut gap.has_failed, true);
         }
         has_held_readers
+    }
+
+    /// Declares whether the other replicas have failed to supply missing records for so long that
+    /// [`Log::first_intact_for`] applies. Returns whether that has changed.
+    pub fn set_without_source(&mut self, has_no_source: bool) -> bool {
+        std::mem::replace(&mut self.integrity.has_no_source, has_no_source) != has_no_source
+    }
+
+    /// Where a consumer continues if `offset` is the earliest one, and no live replica has the
+    /// first records. It may have looked that offset up just before they were given up.
+    ///
+    /// Consumers at any other missing offset, and followers, wait for a replica to return.
+    pub fn first_intact_for(&self, offset: Offset) -> Option<Offset> {
+        let mut first = self.log_start_offset();
+        if offset != first && !self.integrity.lost_starts.contains(&offset) {
+            return None;
+        }
+        if self.integrity.has_no_source && first == self.local_log_start_offset() {
+            while let Some(end) = self.missing_until(first).filter(|end| *end > first) {
+                first = end;
+            }
+        }
+        (first > offset).then_some(first)
     }
 
     fn doubtful_gaps(&self) -> impl Iterator<Item = Range<Offset>> {

@@ -211,6 +211,7 @@ impl Log {
     }
 
     pub(super) fn set_log_start(&mut self, offset: Offset) {
+        self.integrity.lost_starts.clear();
         self.segments.set_log_start_offset(offset);
         self.epochs.truncate_from_start(offset);
     }

@@ -155,6 +155,7 @@ impl Log {
             self.reload_damage();
         } else {
             self.integrity.unchecked_ends = recovered.unchecked_ends;
+            self.integrity.shortened = recovered.shortened;
             self.integrity.is_start_in_doubt =
                 self.segments.has_remote_part() && !recovered.has_deleted_start;
             self.damage_record = recovered.record;

@@ -103,7 +103,7 @@ impl Log {
             .read(&request, out);
         if let Ok(Read::Plan(plan)) = &read
             && let [Part::File(slice)] = &plan.parts[..]
-            && self.config.is_replicated
+            && self.is_repairable()
             && slice.file.take_failed_send()
         {
             self.suspect(offset);
@@ -178,11 +178,13 @@ impl Log {
     }
 
     fn search_timestamp(&mut self, timestamp: Option<i64>, out: &mut LogEffects) -> Option<Ticket> {
-        let may_search = self.lifecycle.may_open_files() && !self.lacks_segments();
+        let start = self.first_intact_for(self.log_start_offset()).unwrap_or_default();
+        let may_search =
+            self.lifecycle.may_open_files() && self.integrity.missing().all(|base| base < start);
         may_search.then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
     }
 
-    /// A missing file fails a sole replica. Any other log has the segment restored.
+    /// A missing file is damage, or fails a log that nothing repairs.
     pub(super) fn on_search_read(
         &mut self,
         token: Token,
@@ -197,7 +199,7 @@ impl Log {
         // The log must be idle, because a truncation would repeat its lookup forever.
         if let (Err(cause), Some(base), false) = (&result, base, is_abandoned)
             && cause.kind == IoErrorKind::NotFound
-            && (self.config.is_replicated || self.integrity.missing().any(|it| it == base))
+            && self.is_repairable()
             && self.lifecycle.is_idle()
         {
             self.on_file_missing(base);

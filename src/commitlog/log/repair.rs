@@ -223,12 +223,17 @@ impl Log {
         assert!(self.missing_until(from).is_some(), "records that have a file are never given up");
         if self.is_repairing() {
             self.supply(now, CopiedBatches::none_until(to), out, events);
-        } else if from == self.log_start_offset() && self.delete_records(now, to, out).is_ok() {
-            events.push(LogEvent::LogStartAdvanced { log_start_offset: to });
-        } else {
-            return false;
+            return true;
         }
-        true
+        let mut lost_starts = self.integrity.lost_starts.clone();
+        let has_advanced =
+            from == self.log_start_offset() && self.delete_records(now, to, out).is_ok();
+        if has_advanced {
+            lost_starts.insert(from);
+            self.integrity.lost_starts = lost_starts;
+            events.push(LogEvent::LogStartAdvanced { log_start_offset: to });
+        }
+        has_advanced
     }
 
     /// No replica can supply the records now. The damaged segment stays as it is. If that
@@ -237,6 +242,12 @@ impl Log {
         let segment = self.segments.get(self.segments.index_containing(offset));
         if let Some(damage) = segment.and_then(|it| self.integrity.damaged.get_mut(&it.base)) {
             damage.has_failed |= is_lasting;
+        }
+        if let Some(base) = self.cleaner.repaired_segment()
+            && self.cleaner.waiting_patch().is_some_and(|it| it.is_file_gone)
+            && self.missing_until(base).is_none()
+        {
+            self.integrity.maybe_gone.insert(base);
         }
         if self.is_repairing() {
             self.stop_cleaning(out);

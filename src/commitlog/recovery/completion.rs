@@ -172,6 +172,7 @@ impl Recovery {
         };
         Progress::Done(Box::new(Recovered {
             unchecked_ends: self.ends_to_check(),
+            shortened: std::mem::take(&mut self.shortened),
             findings: std::mem::take(&mut self.findings),
             record: std::mem::take(&mut self.record),
             segments: std::mem::take(&mut self.segments),

@@ -1,7 +1,8 @@
 //! Distinguishes a gap that a power loss caused from a legitimate one (decision 0013).
 //!
 //! `cleanup.policy` is no evidence: it can change, and a compacted log can lose batches too. A gap
-//! is legitimate if the segment before it is known to be complete.
+//! is legitimate if the segment before it is known to be complete. After any other gap the log
+//! ends, unless no other replica could supply the later records again.
 
 use base::{Now, Offset};
 use bytes::Bytes;
@@ -30,7 +31,7 @@ impl Recovery {
         }
         // The snapshot at the next base offset is the last file of a sealed segment.
         if !self.rebuild.has_snapshot_file(next) {
-            return self.end_at_gap(now, walk, out);
+            return self.on_loss(now, walk, out);
         }
         self.read(&walk.files, names::TIME_INDEX, INDEX_BYTES_MAX, out);
         self.stage = Stage::CheckingGap(walk);
@@ -71,7 +72,7 @@ impl Recovery {
         };
         match is_complete {
             true => self.accept_gap(now, walk, out),
-            false => self.end_at_gap(now, walk, out),
+            false => self.on_loss(now, walk, out),
         }
     }
 
@@ -83,7 +84,15 @@ impl Recovery {
         self.on_segment(now, *walk, out)
     }
 
-    fn end_at_gap(&mut self, now: Now, walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {
+    fn on_loss(&mut self, now: Now, walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {
+        let later = self.waiting.iter().find(|it| it.log_bytes > 0).map(|it| it.base);
+        if let Some(next) =
+            later.filter(|_| self.is_sole_replica && !self.params.config.ends_at_gap)
+        {
+            self.note(Case::BatchesMissing, format_args!("lost offsets {} up to {next}", walk.end));
+            self.shortened.insert(walk.files.base);
+            return self.on_segment(now, *walk, out);
+        }
         self.note(Case::BatchesMissing, format_args!("truncating to offset {}", walk.end));
         self.delete_later_segments(now, walk, out)
     }

@@ -264,6 +264,48 @@ fn a_sole_replica_serves_what_it_has() {
     assert_eq!(bench.consume(Offset(6), END, 200).len(), 9);
 }
 
+/// Opens the log as the only replica of its partition.
+fn open_alone(disk: Disk, config: LogConfig, found: Checkpoints) -> Bench {
+    let mut out = Vec::new();
+    let mut log = Log::open(params(config), found, &mut out);
+    log.set_replicated(false, LeaderEpoch(0));
+    Bench::run_new(disk, log, out)
+}
+
+#[test]
+fn a_sole_replica_keeps_the_segments_after_a_crash_gap_and_compares_it_if_it_is_not_alone() {
+    for (ends_at_gap, end, batches) in [(true, Offset(10), 5), (false, END, 14)] {
+        let mut disk = healthy().disk;
+        disk.files
+            .get_mut(&Bench::path(&format!("{:020}.log", 6)))
+            .unwrap()
+            .truncate(2 * batch_bytes());
+        disk.files.remove(&Bench::path(&format!("{:020}.snapshot", 12))).unwrap();
+        let config = LogConfig { ends_at_gap, ..config() };
+        let mut bench = open_alone(disk, config, Checkpoints::default());
+        assert_eq!(bench.log.end_offset(), end);
+        assert_eq!(bench.consume(Offset(0), end, 200).len(), batches);
+        bench.log.set_replicated(true, LeaderEpoch(0));
+        repair(&mut bench, &mut healthy());
+        assert_eq!(content(&bench).len(), end.0 as usize / 2);
+    }
+}
+
+#[test]
+fn segments_that_disappear_under_a_sole_replica_are_given_up_together() {
+    let mut bench = open_alone(healthy().close(), config(), clean());
+    bench.disk = without(bench.disk, &[0, 6]);
+    assert_eq!(bench.read(from(Offset(2))).unwrap_err(), ReadError::AwaitsRepair);
+    check(&mut bench);
+    assert_eq!(bench.log.damaged_range(0), Some(Offset(0)..Offset(12)));
+    assert!(bench.log.give_up(bench.now, Offset(0)..Offset(12), &mut bench.out, &mut bench.events));
+    bench.run();
+    assert!(!bench.log.has_damaged_segments());
+    assert_eq!([0, 2].map(|it| bench.log.first_intact_for(Offset(it))), [Some(Offset(12)), None]);
+    bench.log.delete_records(bench.now, Offset(14), &mut bench.out).unwrap();
+    assert_eq!(bench.log.first_intact_for(Offset(0)), None, "intact records were deleted");
+}
+
 #[test]
 fn a_gap_after_a_corrupt_segment_is_found_too() {
     let mut bench = Bench::open(without(healthy().close(), &[12]), config(), clean());

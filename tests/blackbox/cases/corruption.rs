@@ -103,13 +103,7 @@ fn check_recovery(is_killed: bool) {
         // The producer state survived, so the next sequence is accepted.
         assert_eq!(produce(&client, topic, BATCHES), BATCHES, "{topic}");
     }
-    let after_gap = if is_killed && target() == Target::Corelane {
-        // After a crash the gap may be lost data, so recovery truncates the log there.
-        SEGMENT..SEGMENT
-    } else {
-        2 * SEGMENT..BATCHES
-    };
-    assert_eq!(read(&client, GAP), (0..SEGMENT).chain(after_gap).collect::<Vec<_>>());
+    assert_eq!(read(&client, GAP), (0..SEGMENT).chain(2 * SEGMENT..BATCHES).collect::<Vec<_>>());
     assert!(read(&client, WRONG_TOPIC_ID).is_empty());
     let is_stray = |path: &PathBuf| path.to_string_lossy().ends_with("-stray");
     let stray = entries(&broker.data()).into_iter().find(is_stray).expect("a stray log");

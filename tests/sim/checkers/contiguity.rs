@@ -59,6 +59,11 @@ pub(crate) fn read(
     Ok(Fetched { records: found, next })
 }
 
+/// The base offset of the first batch of a fetch, if that is complete.
+pub(crate) fn first_offset(bytes: &Bytes) -> Option<i64> {
+    Some(Batches::new(bytes.clone()).next()?.ok()?.header().base_offset.0)
+}
+
 /// The size of the complete batches of a fetch.
 pub(crate) fn complete_bytes(bytes: &Bytes) -> u64 {
     Batches::new(bytes.clone()).map_while(Result::ok).map(|batch| batch.size() as u64).sum()

@@ -1,6 +1,6 @@
 //! A record that was acknowledged or read keeps its offset.
 //!
-//! A power loss may remove a suffix of an unsynced log, but never leaves a hole.
+//! A power loss may remove a suffix of an unsynced log, or leave a gap whose offsets stay unused.
 
 use crate::checkers::compacted;
 use crate::history::{Outcome, PartitionHistory, RecordId, Seen};
@@ -83,7 +83,15 @@ pub(crate) fn check_log(
     if partition.is_compacted {
         return compacted::check(partition, log);
     }
-    let end = log.last().map_or(start, |(offset, _)| offset + 1);
+    let mut end = start;
+    for &(next, _) in log {
+        for (offset, seen) in partition.log.range(end.min(next)..next) {
+            ensure(may_be_lost(partition, seen, cycle), || {
+                format!("offset {offset} had {:?} and lies in a gap now", seen.record)
+            })?;
+        }
+        end = next + 1;
+    }
     if let Some((&offset, &seen)) = partition.log.range(end..).next() {
         ensure(may_be_lost(partition, &seen, cycle), || {
             format!("offset {offset} had {:?} and the log ends at {end} now", seen.record)
@@ -192,12 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn a_power_loss_may_remove_a_suffix_but_leaves_no_hole() {
+    fn a_power_loss_may_remove_a_suffix_or_leave_a_gap_that_is_never_filled() {
         let mut log = partition(false);
         for (offset, batch) in [(0, 1), (1, 2), (2, 3)] {
             acknowledge(&mut log, 0, batch, offset).expect("in order");
         }
+        let gap = [(0, one(1)), (2, one(3))];
+        check_log(&mut log.clone(), &gap).expect_err("the power was not lost");
         log.cycle = 1;
+        check_log(&mut log.clone(), &gap).expect("the end of a segment");
         let mut end_lost = log.clone();
         check_log(&mut end_lost, &[(0, one(1)), (1, one(4)), (2, one(5))]).expect("the end");
         observe(&mut log, 1, 2, one(3)).expect("the last is still there");

@@ -1,5 +1,5 @@
 //! The batches of one connection or idempotent producer are stored at most once and in send order.
-//! An idempotent producer's batches also have no gaps.
+//! An idempotent producer's batches also have no gaps, except where the offsets have one.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,11 @@ pub(crate) fn check(
                 format!("batch {} was sent before {batch}, which is at {at}", record.batch)
             })?;
             let follows = sent.after.is_none_or(|after| after == batch);
-            ensure(follows || partition.is_compacted, || {
+            let has_gap = || {
+                let [from, to] = [at, offset].map(|it| log.partition_point(|(at, _)| *at < it));
+                partition.may_have_gaps() && ((to - from) as i64) < offset - at
+            };
+            ensure(follows || partition.is_compacted || has_gap(), || {
                 format!("between batch {batch} at {at} and {} one is missing", record.batch)
             })?;
         }

@@ -184,7 +184,11 @@ fn classify_data(
         _ => Bytes::new(),
     };
     let is_compacted = history.partition(tp).is_compacted;
-    let mut found = contiguity::read(offset, &records, is_compacted)?;
+    // A response has batches of one segment. `durability` checks what a gap before them has taken.
+    let first =
+        contiguity::first_offset(&records).filter(|_| history.partition(tp).may_have_gaps());
+    let from = first.map_or(offset, |first| first.max(offset));
+    let mut found = contiguity::read(from, &records, is_compacted)?;
     history.counts.read += found.records.len() as u64;
     if history.collected.is_some() && is_compacted {
         falsify(history, tp, offset, &mut found.records);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use base::Duration;
 use bytes::Bytes;
 use protocol::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use protocol::{CreateTopicsRequest, DeleteTopicsRequest, ErrorCode};
+use protocol::{CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, Records};
 use records::Batches;
 use sim::node::CONTROLLER_PORT;
 use sim::scripted::{Cluster, Configs, Entity};
@@ -327,4 +327,60 @@ fn damage_in_an_idle_log_is_recorded_at_once() {
         let files = it.world().disk(DAMAGED).durable_files();
         files.iter().any(|(path, _)| *path == first.with_extension("corrupt.deleted"))
     });
+}
+
+/// The offset of the first batch that a consumer gets from `offset` on.
+fn first_fetched(cluster: &mut Cluster, offset: i64) -> Result<i64, ErrorCode> {
+    let data = cluster.fetch("t", offset);
+    let Some(Records::Bytes(bytes)) = data.records else { return Err(data.error_code) };
+    let first = Batches::new(bytes).find_map(Result::ok).ok_or(data.error_code)?;
+    Ok(first.header().base_offset.0)
+}
+
+/// Four segments of two records each.
+fn four_segments(replicas: &[usize]) -> Cluster {
+    let mut cluster = Cluster::with_brokers(2, BROKER);
+    cluster.create_topic("t", replicas, &[("internal.segment.bytes", "1000")]);
+    (0..8).for_each(|_| _ = cluster.write("t", ("key", VALUE)));
+    cluster
+}
+
+#[test]
+fn only_a_consumer_at_the_earliest_offset_skips_what_an_absent_replica_may_have() {
+    let mut cluster = four_segments(&[DAMAGED, 0]);
+    cluster.stop(0);
+    cluster.stop(DAMAGED);
+    segments(&mut cluster, DAMAGED)[..2].iter().for_each(|it| remove(&mut cluster, it));
+    cluster.start(DAMAGED);
+    cluster.wait_until("it leads", |it| it.partition("t", 0).leader.0 == DAMAGED as i32 + 1);
+    let waited_ms = cluster.time_until(20_000, 500, |it| first_fetched(it, 0) == Ok(4));
+    assert!(waited_ms.is_some_and(|it| it > 5_000), "{waited_ms:?}");
+    assert_eq!(cluster.list_offset("t", 0), 4);
+    assert_eq!(first_fetched(&mut cluster, 1), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    cluster.start(0);
+    assert_eq!(await_repair(&mut cluster).lost_offsets, 0);
+    assert_eq!(first_fetched(&mut cluster, 0), Ok(0));
+}
+
+#[test]
+fn segments_that_all_running_replicas_have_lost_are_given_up() {
+    for replicas in [&[DAMAGED][..], &[DAMAGED, 0]] {
+        for (removed, from, next) in [(0..2, 0, 4), (1..3, 2, 6)] {
+            let mut cluster = four_segments(replicas);
+            // A restart closes the files.
+            replicas.iter().for_each(|node| cluster.stop(*node));
+            replicas.iter().for_each(|node| cluster.start(*node));
+            cluster
+                .wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == replicas.len());
+            cluster.run_ms(500);
+            for &node in replicas {
+                for segment in &segments(&mut cluster, node)[removed.clone()] {
+                    cluster.world().disk(node).uninstall(segment);
+                }
+            }
+            cluster.wait_until("the scrub has found it", |it| counts(it).damages > 0);
+            await_repair(&mut cluster);
+            cluster.wait_until("readers skip them", |it| first_fetched(it, from) == Ok(next));
+        }
+    }
 }

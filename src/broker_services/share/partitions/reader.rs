@@ -95,7 +95,7 @@ impl Reader {
                 return;
             }
             let mut request = ReadRequest {
-                offset,
+                offset: current.first_intact_for(offset).unwrap_or(offset),
                 up_to,
                 bytes_max: CHUNK_BYTES.get(cx.setup.tuning),
                 at_least_one: true,

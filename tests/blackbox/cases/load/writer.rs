@@ -1,6 +1,7 @@
 //! A producer that verifies its partition against the acknowledgements it received.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -63,6 +64,8 @@ pub(crate) struct Writer {
     acknowledged: BTreeMap<i64, SentBatch>,
     /// Record numbers that may follow a gap, because of a power loss or a new producer id.
     allowed_gaps: BTreeSet<u64>,
+    /// The offsets among which a power loss may have taken the ends of segments.
+    unsynced: Vec<Range<i64>>,
     /// Earlier checks have verified the log below this offset.
     checked_offset: i64,
     /// The number of the last verified record.
@@ -83,6 +86,7 @@ impl Writer {
             in_doubt: None,
             acknowledged: BTreeMap::new(),
             allowed_gaps: BTreeSet::new(),
+            unsynced: Vec::new(),
             checked_offset: 0,
             checked_number: None,
             longest_pause: Duration::ZERO,
@@ -201,8 +205,14 @@ impl Writer {
         assert!(end >= recovery_point, "{}: ends at {end}, not {recovery_point}", self.name());
         if outage == Outage::PowerLoss && !self.spec.is_flushed {
             self.acknowledged.split_off(&end);
+            self.unsynced.push(recovery_point..end);
             self.allowed_gaps.insert(self.in_doubt.map_or(self.next, |sent| sent.first));
         }
+    }
+
+    fn may_be_lost(&self, offsets: Range<i64>) -> bool {
+        !offsets.is_empty()
+            && self.unsynced.iter().any(|it| it.start <= offsets.start && offsets.end <= it.end)
     }
 
     /// The records of an offset range, or `None` on OFFSET_OUT_OF_RANGE.
@@ -221,7 +231,7 @@ impl Writer {
             match chunk.last() {
                 Some(last) => at = last.offset + 1,
                 // The end of a compacted log may have no record.
-                None if self.spec.is_compacted => break,
+                None if self.spec.is_compacted || self.may_be_lost(at..end) => break,
                 None => panic!("{}: nothing from {at} to {end}", self.name()),
             }
             records.extend(chunk);
@@ -236,12 +246,14 @@ impl Writer {
             let number = self.number(record);
             let name = || format!("{}: {number} at {}", self.name(), record.offset);
             let is_next = record.offset == at || (self.spec.is_compacted && record.offset > at);
-            assert!(is_next, "{}, after {at}", name());
+            let follows_loss = self.may_be_lost(at..record.offset);
+            assert!(is_next || follows_loss, "{}, after {at}", name());
             assert!(number < self.next, "{}: was never sent", name());
             assert_eq!(record.value, value_of(number), "{}", name());
             if let Some(previous) = previous {
                 let is_contiguous = self.spec.is_idempotent && !self.spec.is_compacted;
                 let may_skip = !is_contiguous
+                    || follows_loss
                     || self.allowed_gaps.range(previous + 1..=number).next().is_some();
                 assert!(
                     number == previous + 1 || (may_skip && number > previous),
@@ -252,7 +264,7 @@ impl Writer {
             }
             (previous, at) = (Some(number), record.offset + 1);
         }
-        let is_complete = at == end || self.spec.is_compacted;
+        let is_complete = at == end || self.spec.is_compacted || self.may_be_lost(at..end);
         assert!(is_complete, "{}: ends at {at}, not {end}", self.name());
     }
 
@@ -270,6 +282,7 @@ impl Writer {
                 }
                 let survived = match found.get(&offset) {
                     Some(found) => *found == number,
+                    None if self.may_be_lost(offset..offset + 1) => true,
                     None if self.spec.is_compacted => {
                         newest.get(key_of(number).as_bytes()).is_some_and(|newer| *newer > offset)
                     }
