@@ -229,7 +229,9 @@ impl<N: Node> SingleRun<N> {
             let log = self.try_read_log(auditor, tp)?;
             let partition = self.workload.history.partition(tp);
             // In a compacted log, a tail lost to a power loss is indistinguishable from a gap.
-            if log.next.max(partition.start) == partition.high_watermark || partition.is_compacted {
+            // A log also ends in a gap if the segment after it has lost all its batches.
+            let may_end_in_gap = partition.is_compacted || partition.may_have_gaps();
+            if log.next.max(partition.start) == partition.high_watermark || may_end_in_gap {
                 return Ok(log);
             }
         }

@@ -55,6 +55,9 @@ impl Router {
         self.background.on_message(&message);
         match message {
             Message::Request { id, body } => {
+                if self.publisher.has_work() {
+                    self.add_requested_replicas(cx, &body);
+                }
                 self.on_request(cx, Requester { shard: from, id }, body);
             }
             Message::Reply { id: Token::NONE, body: Reply::Quorum(reply) } => {
@@ -146,9 +149,6 @@ impl Router {
     #[inline(never)]
     fn on_request(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
         let from = requester.shard;
-        if self.publisher.has_work() {
-            self.add_requested_replicas(cx, &request);
-        }
         match request {
             Request::PartitionUpdates(updates) => {
                 let (handlers, node) = self.handlers();

@@ -14,6 +14,8 @@ use shard_messages::{Message, Request};
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// That time during the checks after a start, because reassignments wait for their end.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
+/// A start that takes fewer rounds than this is not reported, so that it writes no metadata.
+const UNREPORTED_ROUNDS: u32 = 5;
 /// The checks after a start can take hours. Only damage that they find counts for longer than this.
 const DOUBT_MAX: Duration = Duration::from_secs(300);
 /// A log that is moving between shards can be absent from one round, and its old shard can be the
@@ -35,6 +37,7 @@ enum FirstReport {
 pub(super) struct DamageReporter {
     first_report: FirstReport,
     shards: Vec<ShardFindings>,
+    rounds: u32,
     next_round_at: Instant,
     /// When the first round after the opening of all logs began.
     started_at: Option<Instant>,
@@ -57,6 +60,7 @@ impl DamageReporter {
         Self {
             first_report: FirstReport::Incomplete,
             shards: vec![ShardFindings::default(); data_shards.into()],
+            rounds: 0,
             next_round_at: Instant::ZERO,
             started_at: None,
             report: DamageReport::starting(),
@@ -73,6 +77,7 @@ impl DamageReporter {
         if now < self.next_round_at {
             return;
         }
+        self.rounds = self.rounds.saturating_add(1);
         if self.first_report != FirstReport::Incomplete {
             self.started_at.get_or_insert(now);
         }
@@ -120,6 +125,9 @@ impl DamageReporter {
     /// Every heartbeat has the report until the metadata shows it, so neither a lost request nor a
     /// new controller needs special handling.
     pub(super) fn write(&mut self, node: NodeId, image: &Image, request: &mut UnknownTags) {
+        if self.first_report == FirstReport::Incomplete && self.rounds < UNREPORTED_ROUNDS {
+            return;
+        }
         let none = DamageReport::default();
         if self.report != *image.damage_report(node).unwrap_or(&none) {
             self.report.write(request);

@@ -61,23 +61,20 @@ fn list_offsets(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
 }
 
 #[test]
-fn a_log_that_opens_slowly_does_not_delay_the_other_partitions_of_a_request() {
-    const RETRY: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-    // The new partitions, the time of a directory sync, the wait and the new partition's result.
-    for (count, sync_ms, wait_ms, error) in
-        [(1, 100, 20..450, ErrorCode::NONE), (1, 3_000, 400..500, RETRY), (400, 100, 0..20, RETRY)]
-    {
-        for call in [produce as Call, fetch, list_offsets] {
+fn a_request_waits_only_for_the_creation_of_its_own_logs() {
+    // The new partitions, and the time of a directory sync. Creating all 400 takes over a second.
+    for (count, sync_ms) in [(1, 100), (1, 3_000), (400, 100)] {
+        for (call, needs_log) in [(produce as Call, true), (fetch, false), (list_offsets, true)] {
             let mut cluster = Cluster::single(&[]);
             cluster.create_topic("old", &[0], &[]);
             let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(sync_ms * 1_000, 0));
             cluster.world().set_directory_fault(0, Path::new(FIRST_DIRECTORY), Some(slow));
             cluster.create_partitions("new", &vec![&[0][..]; count], &[]);
             let (start, last) = (cluster.now(), count as i32 - 1);
-            assert_eq!(call(&mut cluster, last), [ErrorCode::NONE, error], "{count} partitions");
+            assert_eq!(call(&mut cluster, last), [ErrorCode::NONE; 2], "{count} partitions");
             let waited_ms = cluster.ms_since(start);
-            assert!(wait_ms.contains(&waited_ms), "{waited_ms} ms for {count} partitions");
-            cluster.wait_until("the log is open", |it| call(it, last) == [ErrorCode::NONE; 2]);
+            let expected_ms = if needs_log { 20..5 * sync_ms } else { 0..20 };
+            assert!(expected_ms.contains(&waited_ms), "{waited_ms} ms for {count} partitions");
         }
     }
 }

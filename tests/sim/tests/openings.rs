@@ -45,11 +45,11 @@ fn an_unclean_election_waits_for_a_broker_that_recovers_the_longer_log() {
     cluster.stop(1);
     cluster.write("t", ("key", Some(b"only on the first broker")));
     cluster.kill(0);
-    cluster.wait_until("it is fenced", |it| it.image().alive_brokers().count() == 0);
+    cluster.run_ms(15_000);
     let slow = DirectoryFault::SlowReads(Delay::us(30_000_000, 0));
     cluster.world().set_directory_fault(0, Path::new("/data/t-0"), Some(slow));
     cluster.start(0);
-    cluster.run_ms(1_000);
+    cluster.run_ms(3_000);
     cluster.start(1);
     cluster.run_ms(20_000);
     let alive = Vec::from_iter(cluster.image().alive_brokers().map(|it| it.id));

@@ -187,7 +187,11 @@ fn a_follower_crosses_a_gap_that_fits_no_segment() {
     batch[..8].copy_from_slice(&far.to_be_bytes());
     remove(&mut cluster, &last);
     cluster.world().disk(DAMAGED).install(&last.with_file_name(format!("{far:020}.log")), &batch);
+    let epoch = |it: &Cluster| it.partition("t", 0).leader_epoch;
+    let stopped_in = epoch(&cluster);
     cluster.start(DAMAGED);
+    cluster.wait_until("it leads", |it| epoch(it) > stopped_in);
+    cluster.run_ms(100);
     cluster.move_leader("t", &[DAMAGED, 0]);
     cluster.wait_until("it is in sync", |it| it.partition("t", 0).isr.len() == 2);
     assert_eq!(stored(&mut cluster, 0).last(), Some(&(far, "2".to_owned())));
