@@ -338,6 +338,16 @@ pub enum FileEffect<T> {
         /// The directory to create.
         path: PathBuf,
     },
+    /// Sets the modification time of a file that has no write in flight. Succeeds without effect
+    /// on a file system that does not allow it. → `Done`
+    SetModified {
+        /// Returned with the outcome.
+        token: T,
+        /// The file.
+        path: PathBuf,
+        /// Milliseconds since the Unix epoch.
+        modified_ms: i64,
+    },
     /// Lists a directory, in order of name. → [`FileOutcome::Listed`]
     List {
         /// Returned with the outcome.
@@ -399,6 +409,9 @@ impl<T> FileEffect<T> {
             }
             Self::MakeDirectory { token, path } => {
                 FileEffect::MakeDirectory { token: convert(token), path }
+            }
+            Self::SetModified { token, path, modified_ms } => {
+                FileEffect::SetModified { token: convert(token), path, modified_ms }
             }
             Self::List { token, directory } => {
                 FileEffect::List { token: convert(token), directory }

@@ -271,6 +271,12 @@ impl Disk {
         self.touch(inode, wall_ms);
     }
 
+    pub(crate) fn set_modified(&mut self, path: &Path, modified_ms: i64) -> IoResult<()> {
+        let inode = self.find(path).ok_or_else(|| not_found("set the time of", path))?;
+        self.touch(inode, modified_ms);
+        Ok(())
+    }
+
     pub(crate) fn content(&mut self, inode: Inode) -> &mut Content {
         match self.nodes.get_mut(&inode) {
             Some(Node::File { content, .. }) => content,

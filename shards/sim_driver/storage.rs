@@ -542,6 +542,11 @@ impl Storage {
                 let result = checked.and_then(|()| self.disk.make_directory(&path, wall_ms));
                 (token, FileOutcome::Done(result))
             }
+            FileEffect::SetModified { token, path, modified_ms } => {
+                let checked = self.check_other("set the modification time of", &path);
+                let result = checked.and_then(|()| self.disk.set_modified(&path, modified_ms));
+                (token, FileOutcome::Done(result))
+            }
             FileEffect::List { token, directory } => {
                 let checked = self.check_other("list", &directory);
                 let result = checked.and_then(|()| self.disk.list(&directory));

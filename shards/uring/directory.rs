@@ -9,6 +9,8 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use io_api::{DirectoryEntry, Space};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
+use rustix::io::Errno;
 
 use crate::error::checked;
 
@@ -73,6 +75,23 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// Permission is denied, the disk is full, or the path is a file.
 pub fn make_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
+}
+
+/// Sets a file's modification time. A file system that does not allow that, such as a network share
+/// that gives all files to another user, leaves it unchanged.
+///
+/// # Errors
+/// There is no such file, or the disk has failed.
+pub fn set_modified(path: &Path, modified_ms: i64) -> io::Result<()> {
+    let (tv_sec, ms) = (modified_ms.div_euclid(1000), modified_ms.rem_euclid(1000));
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec { tv_sec, tv_nsec: ms * 1_000_000 },
+    };
+    match rustix::fs::utimensat(CWD, path, &times, AtFlags::empty()) {
+        Err(Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 /// The size of the file system that `path` is on.

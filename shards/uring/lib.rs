@@ -26,7 +26,7 @@ mod unlinked;
 
 pub use child::{leave_terminal, spawn_dependent, terminate};
 pub use chunk::ChunkPool;
-pub use directory::{FileLock, list, list_names, make_directory, remove, space};
+pub use directory::{FileLock, list, list_names, make_directory, remove, set_modified, space};
 pub use error::{io_error, is_shortage};
 pub use eventfd::EventFd;
 pub use file::{

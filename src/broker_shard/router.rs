@@ -368,10 +368,13 @@ impl Router {
                 self.route_log_dir_events(cx, events);
             }
             FileStep::Reserve(index, step) => {
-                let event = self.log_dir_manager.on_reserve_file(cx, index, (step, outcome));
+                let event =
+                    self.log_dir_manager.on_reserve_file(cx, index, (step, outcome), &self.config);
                 self.route_log_dir_events(cx, event);
             }
-            FileStep::SetAside(index) => self.log_dir_manager.on_set_aside_file(cx, index, outcome),
+            FileStep::SetAside(index) => {
+                self.log_dir_manager.on_set_aside_file(cx, index, outcome, &self.config)
+            }
             FileStep::DeadLetters(task) => {
                 self.dead_letters.on_file_read(task, outcome.read().ok())
             }

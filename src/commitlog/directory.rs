@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use base::{Offset, SortedMap, TopicId, TopicPartition};
+use base::{Offset, SortedMap, TopicId, TopicPartition, Uuid};
 use bytes::Bytes;
 use io_api::{
     DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind,
@@ -13,6 +13,7 @@ use io_api::{
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
+use crate::deleted::{DeletionTime, Removals};
 use crate::journal::{Replay, ReplayStep, is_journal_name};
 use crate::names::{self, DirectoryName, parse_directory_name};
 use crate::set_aside::SetAsideFile;
@@ -69,8 +70,9 @@ enum Step {
     Checkpoint(CheckpointKind),
     CleanShutdown,
     Summaries(SummaryStep),
-    SyncDeleted,
     RemoveDeleted,
+    /// The rename of the set-aside file with this key in [`Directory::deleting`].
+    DeleteFile(usize),
     Prepare,
     Replay(ReplayStep),
     /// The search for journals at a clean shutdown, or the removal of one.
@@ -88,6 +90,8 @@ pub enum DirectoryEvent {
     FuturesFound(Vec<TopicPartition>),
     /// A checkpoint is durable.
     CheckpointWritten(CheckpointKind),
+    /// The file of [`Directory::delete_file`] has this new name.
+    FileDeleted(String, DeletionTime),
     /// The disk is full, and the previous checkpoint stays.
     CheckpointRefused,
     /// The disk is full, and [`Directory::retry_preparation`] must follow.
@@ -127,6 +131,8 @@ pub struct FoundDirectory {
     pub futures: Vec<FoundFuture>,
     /// The files with truncated committed records.
     pub set_aside: Vec<SetAsideFile>,
+    /// The names of the deleted logs and files that an earlier process has left.
+    pub deleted: Vec<(String, Option<DeletionTime>)>,
 }
 
 /// A future replica, which is to replace a log in another log directory.
@@ -161,8 +167,9 @@ pub struct Directory {
     expected: Option<ExpectedRead>,
     tuning: Tuning,
     found: FoundDirectory,
-    /// Directories of deleted logs that an earlier process has left.
-    deleted: Vec<PathBuf>,
+    /// The set-aside files that are being renamed: the old path, the new name and its time.
+    deleting: SortedMap<usize, (PathBuf, String, DeletionTime)>,
+    removals: Removals,
     /// Directories to remove once their names are durable.
     pending_removal: Vec<PathBuf>,
     preparation: Preparation,
@@ -230,7 +237,8 @@ impl Directory {
             expected: None,
             tuning,
             found: FoundDirectory::default(),
-            deleted: Vec::new(),
+            deleting: SortedMap::new(),
+            removals: Removals::default(),
             pending_removal: Vec::new(),
             preparation: Preparation::Idle,
             replay: None,
@@ -274,8 +282,10 @@ impl Directory {
                 closing.summaries.on_file(step, &outcome);
                 return self.write_summaries(out, events);
             }
-            Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
-            Step::RemoveDeleted => outcome.done().or_else(keep_on_full_disk),
+            Step::RemoveDeleted => {
+                self.removals.on_done(outcome.done()).map(|next| submit_removal(next, out))
+            }
+            Step::DeleteFile(key) => self.on_file_deleted(key, outcome, out, events),
             Step::Prepare => {
                 let result = outcome.done().map(|()| _ = self.preparing.pop_front());
                 self.on_prepared(result, out, events)
@@ -375,14 +385,26 @@ impl Directory {
         }
     }
 
-    /// Removes the deleted logs that an earlier process has left. No rename may run meanwhile.
-    pub fn remove_deleted(&mut self, out: &mut Out) {
-        self.pending_removal.append(&mut self.deleted);
-        // After a kill their renames may not be durable, and a partly removed log must not get its
-        // name back.
-        if !self.has_failed && !self.pending_removal.is_empty() {
-            let token = DirectoryStep(Step::SyncDeleted);
-            out.push(FileEffect::SyncDirectory { token, directory: self.path.clone() });
+    /// Removes [deleted](FoundDirectory::deleted) logs and files, gradually unless `is_urgent`.
+    /// Each call also retries those that a full disk has refused.
+    pub fn remove_deleted(&mut self, names: Vec<String>, is_urgent: bool, out: &mut Out) {
+        if !self.has_failed {
+            let paths = names.into_iter().map(|name| self.path.join(name));
+            self.removals.set_urgent(is_urgent);
+            submit_removal(self.removals.start(&self.path, paths), out);
+        }
+    }
+
+    /// Gives a set-aside file a name that tells every later process of its deletion.
+    /// [`DirectoryEvent::FileDeleted`] follows, unless the file is missing or the disk is full.
+    pub fn delete_file(&mut self, name: &str, time: DeletionTime, random: Uuid, out: &mut Out) {
+        if !self.has_failed {
+            let key = self.deleting.last_key_value().map_or(0, |(key, _)| key + 1);
+            let new_name = names::deleted_file_name(name, time.id(random));
+            let (from, to) = (self.path.join(name), self.path.join(&new_name));
+            self.deleting.insert(key, (from.clone(), new_name, time));
+            let token = DirectoryStep(Step::DeleteFile(key));
+            out.push(FileEffect::Rename { token, from, to, files: Vec::new() });
         }
     }
 
@@ -390,7 +412,7 @@ impl Directory {
     pub fn is_idle(&self) -> bool {
         let closes = self.closing.as_ref().is_some_and(|closing| !closing.is_over);
         let settled = self.writing.is_empty() && self.preparation == Preparation::Idle;
-        self.has_failed || (settled && !closes)
+        self.has_failed || (settled && !closes && self.deleting.is_empty())
     }
 
     fn on_read(
@@ -530,6 +552,7 @@ impl Directory {
     fn on_listing(&mut self, entries: Vec<DirectoryEntry>) {
         self.sizes = ListedSizes::new(&self.path, &entries);
         self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
+        self.found.deleted = entries.iter().filter_map(parse_deleted).collect();
         let journals = self.journals_to_replay(&entries);
         let mut logs = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.is_directory) {
@@ -541,7 +564,6 @@ impl Directory {
             }
             match name {
                 DirectoryName::Log(partition) => self.found.logs.push((partition, None)),
-                DirectoryName::Deleted => self.deleted.push(self.path.join(&entry.name)),
                 DirectoryName::Future(partition) => {
                     let (name, topic_id) = (entry.name, None);
                     self.found.futures.push(FoundFuture { partition, name, topic_id });
@@ -550,7 +572,7 @@ impl Directory {
                     let path = self.path.join(&entry.name);
                     tracing::warn!(directory = %path.display(), "ignoring stray log");
                 }
-                DirectoryName::Other => {}
+                DirectoryName::Deleted | DirectoryName::Other => {}
             }
         }
         if !journals.is_empty() {
@@ -604,14 +626,23 @@ impl Directory {
         Ok(())
     }
 
-    /// There is no delay: they have no readers, and a node that restarts often would never remove
-    /// them.
-    fn remove_pending(&mut self, out: &mut Out) {
-        for path in self.pending_removal.drain(..) {
-            tracing::info!(path = %path.display(), "removing the remains of a deleted log");
-            let token = DirectoryStep(Step::RemoveDeleted);
-            out.push(FileEffect::Remove { token, path, files: Vec::new() });
+    fn on_file_deleted(
+        &mut self,
+        key: usize,
+        outcome: FileOutcome,
+        out: &mut Out,
+        events: &mut Vec<DirectoryEvent>,
+    ) -> Result<(), IoError> {
+        let (old, name, time) = self.deleting.remove(&key).expect("the file is being renamed");
+        match outcome.done() {
+            Ok(()) => events.push(DirectoryEvent::FileDeleted(name, time)),
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
+                submit_removal(self.removals.start(&self.path, [old]), out);
+            }
+            Err(cause) if cause.kind == IoErrorKind::NotFound => {}
+            Err(cause) => return Err(cause),
         }
+        Ok(())
     }
 
     fn on_prepared(
@@ -649,7 +680,7 @@ impl Directory {
             out.push(next.clone());
         } else {
             self.preparation = Preparation::Idle;
-            self.remove_pending(out);
+            submit_removal(self.removals.start(&self.path, self.pending_removal.drain(..)), out);
         }
     }
 
@@ -758,13 +789,15 @@ fn is_journal(entry: &DirectoryEntry) -> bool {
     !entry.is_directory && is_journal_name(&entry.name)
 }
 
-/// A deleted log that a full disk cannot remove stays until the next start.
-fn keep_on_full_disk(cause: IoError) -> Result<(), IoError> {
-    if cause.kind != IoErrorKind::NoSpace {
-        return Err(cause);
-    }
-    tracing::warn!(%cause, "cannot remove the remains of a deleted log");
-    Ok(())
+/// A file counts only if its name has a time, because Kafka never gives a file this suffix.
+fn parse_deleted(entry: &DirectoryEntry) -> Option<(String, Option<DeletionTime>)> {
+    let time = names::parse_deletion_time(&entry.name);
+    let is_log = entry.is_directory && parse_directory_name(&entry.name) == DirectoryName::Deleted;
+    (is_log || time.is_some()).then(|| (entry.name.clone(), time))
+}
+
+fn submit_removal(effect: Option<FileEffect<()>>, out: &mut Out) {
+    out.extend(effect.map(|it| it.map(|()| DirectoryStep(Step::RemoveDeleted))));
 }
 
 /// The text that was read, or `None` for a missing file.
@@ -909,7 +942,8 @@ mod tests {
             2,
             "removal was not requested"
         );
-        bench.directory.remove_deleted(&mut bench.out);
+        let names = found.deleted.into_iter().map(|(name, _)| name);
+        bench.directory.remove_deleted(names.collect(), false, &mut bench.out);
         bench.run();
         bench.directory.prepare(vec![stray("a"), stray("b"), gone], &mut bench.out);
         assert!(!bench.directory.is_idle());

@@ -20,6 +20,7 @@ mod cleaner;
 mod config;
 mod copy_room;
 mod damage_record;
+mod deleted;
 mod deleter;
 mod directory;
 mod epoch_cache;
@@ -65,6 +66,7 @@ pub use checkpoint_format::{
 pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, DiskPace, KeyPass};
 pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use copy_room::{CopyKind, CopyRoom, CopySpace, MeasuredSpace};
+pub use deleted::DeletionTime;
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use base::{Offset, PartitionIndex, TopicPartition, Uuid};
 
+use crate::deleted::DeletionTime;
+
 pub(crate) const LOG: &str = ".log";
 pub(crate) const INDEX: &str = ".index";
 pub(crate) const TIME_INDEX: &str = ".timeindex";
@@ -122,10 +124,30 @@ pub(crate) fn set_aside_name(
     name_with_topic(partition, &format!("{:020}.{time_ms}{suffix}", base.0))
 }
 
-/// The time in a [`set_aside_name`].
-pub(crate) fn parse_set_aside_name(name: &str) -> Option<i64> {
+/// The topic and the time in a [`set_aside_name`]. The topic may be [shortened](may_be_shortened).
+pub(crate) fn parse_set_aside_name(name: &str) -> Option<(&str, i64)> {
     let stem = name.strip_suffix(SET_ASIDE_SUFFIX).or(name.strip_suffix(UNCONFIRMED_SUFFIX))?;
-    stem.rsplit_once('.')?.1.parse().ok()
+    let (segment, time_ms) = stem.rsplit_once('.')?;
+    let (topic, _) = segment.rsplit_once('.')?.0.rsplit_once('-')?;
+    Some((topic, time_ms.parse().ok()?))
+}
+
+/// Whether the name may have only the start of its topic.
+pub(crate) fn may_be_shortened(name: &str) -> bool {
+    name.len() >= NAME_BYTES_MAX
+}
+
+/// The name of a set-aside file whose topic is deleted. If it is too long, it loses its start,
+/// because the end is what distinguishes the files of a topic.
+pub(crate) fn deleted_file_name(name: &str, id: Uuid) -> String {
+    let name = format!("{name}.{}{DELETE_SUFFIX}", hex(id));
+    name[name.ceil_char_boundary(name.len().saturating_sub(NAME_BYTES_MAX))..].to_owned()
+}
+
+/// The time in a `-delete` name, if it has one.
+pub(crate) fn parse_deletion_time(name: &str) -> Option<DeletionTime> {
+    let (_, id) = name.strip_suffix(DELETE_SUFFIX)?.rsplit_once('.')?;
+    DeletionTime::of_id(u128::from_str_radix(id, 16).ok()?)
 }
 
 fn hex(unique: Uuid) -> String {
@@ -173,6 +195,22 @@ mod tests {
         let (base, extension) =
             parse_segment_file(FUTURE_MARKER).expect("it looks like a segment's");
         assert!(base == Offset(0) && extension.ends_with(DELETED));
+    }
+
+    #[test]
+    fn a_set_aside_name_keeps_its_topic_and_can_record_a_deletion() {
+        let time = DeletionTime { at_ms: 9, delay: base::Duration::from_secs(60) };
+        for (topic, is_shortened) in [("a.b-1.c".to_owned(), false), ("t".repeat(249), true)] {
+            let partition =
+                TopicPartition { topic: Arc::from(topic), partition: PartitionIndex(3) };
+            let name = set_aside_name(&partition, Offset(5), 7, UNCONFIRMED_SUFFIX);
+            let (parsed, time_ms) = parse_set_aside_name(&name).expect("it is valid");
+            assert!(partition.topic.starts_with(parsed) && time_ms == 7, "{name}");
+            assert_eq!([*partition.topic != *parsed, may_be_shortened(&name)], [is_shortened; 2]);
+            let deleted = deleted_file_name(&name, time.id(Uuid([1; 16])));
+            assert!(deleted.len() <= NAME_BYTES_MAX && parse_set_aside_name(&deleted).is_none());
+            assert_eq!(parse_deletion_time(&deleted), Some(time));
+        }
     }
 
     #[test]

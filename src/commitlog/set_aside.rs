@@ -5,7 +5,7 @@ mod transfer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{Locked, SortedMap, TopicPartition};
+use base::{ExpiryGuard, Locked, Now, SortedMap, TopicId, TopicPartition};
 use io_api::DirectoryEntry;
 
 use crate::copy_room::{CopyKind, CopyRoom, CopySpace};
@@ -23,6 +23,10 @@ pub struct SetAsideFile {
     pub name: Arc<str>,
     /// Its size.
     pub bytes: u64,
+    /// Its topic, if known. The name has no id, so this is `None` after [`Self::parse`].
+    pub topic_id: Option<TopicId>,
+    /// The time of the truncation, in milliseconds since 1970.
+    pub truncated_ms: i64,
     /// The log from which this process has cut the records because of a corrupt batch.
     pub corrupt_log: Option<TopicPartition>,
 }
@@ -30,8 +34,16 @@ pub struct SetAsideFile {
 impl SetAsideFile {
     /// `None` for any other entry of a log directory.
     pub fn parse(entry: &DirectoryEntry) -> Option<Self> {
-        names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
-        Some(Self { name: entry.name.as_str().into(), bytes: entry.length, corrupt_log: None })
+        let (_, truncated_ms) =
+            names::parse_set_aside_name(&entry.name).filter(|_| !entry.is_directory)?;
+        let (name, bytes) = (entry.name.as_str().into(), entry.length);
+        Some(Self { name, bytes, topic_id: None, truncated_ms, corrupt_log: None })
+    }
+
+    /// The topic in its name, and whether that may be only the start of the topic's name.
+    pub fn topic_name(&self) -> (&str, bool) {
+        let topic = names::parse_set_aside_name(&self.name).map_or("", |(topic, _)| topic);
+        (topic, names::may_be_shortened(&self.name))
     }
 
     /// Whether its records are known to have been committed.
@@ -48,6 +60,9 @@ pub struct SetAsideFiles {
     is_unconfirmed: bool,
     /// See [`Self::for_corrupt_log`].
     is_log_corrupt: bool,
+    /// See [`Self::for_topic`].
+    topic_id: Option<TopicId>,
+    guard: ExpiryGuard,
     state: Arc<Locked<State>>,
 }
 
@@ -84,7 +99,19 @@ impl Charges {
 impl SetAsideFiles {
     /// `bytes_max` limits the files of all log directories together.
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, is_unconfirmed: false, is_log_corrupt: false, state: Arc::default() }
+        Self {
+            bytes_max,
+            is_unconfirmed: false,
+            is_log_corrupt: false,
+            topic_id: None,
+            guard: ExpiryGuard::Off,
+            state: Arc::default(),
+        }
+    }
+
+    /// The same budget, for files that are deleted with this topic. `guard` dates them.
+    pub fn for_topic(&self, id: TopicId, guard: ExpiryGuard) -> Self {
+        Self { topic_id: Some(id), guard, ..self.clone() }
     }
 
     /// The same budget, for records that may never have been committed. Any crash of a leader can
@@ -132,7 +159,7 @@ impl SetAsideFiles {
         directory: &Path,
         partition: &TopicPartition,
         piece: &Piece,
-        now_ms: i64,
+        now: Now,
     ) -> Option<Reservation> {
         let (base, bytes) = (piece.base, piece.range.len() as u64);
         let suffix =
@@ -151,13 +178,15 @@ impl SetAsideFiles {
             if charges.files.len() >= FILES_MAX || (self.is_unconfirmed && is_half_used) {
                 return None;
             }
-            let name = (now_ms..i64::MAX)
-                .map(|ms| Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix)))
-                .find(|name| !charges.files.contains_key(name))?;
+            let name = |ms| Arc::<str>::from(names::set_aside_name(partition, base, ms, suffix));
+            let (name, truncated_ms) = (self.guard.date_ms(now)..i64::MAX)
+                .map(|ms| (name(ms), ms))
+                .find(|(name, _)| !charges.files.contains_key(name))?;
             charges.set(&name, Some(bytes));
             state.reservations += 1;
             let corrupt_log = self.is_log_corrupt.then(|| partition.clone());
-            Some((SetAsideFile { name, bytes, corrupt_log }, space))
+            let topic_id = self.topic_id;
+            Some((SetAsideFile { name, bytes, topic_id, truncated_ms, corrupt_log }, space))
         })?;
         Some(Reservation { files: self.clone(), directory: directory.into(), file, space })
     }

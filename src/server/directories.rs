@@ -107,7 +107,9 @@ fn open_with(
     reject_duplicate_ids(&paths(config))?;
     let (mut logs, mut locks, mut cluster_id) = (Vec::new(), Vec::new(), None);
     for path in paths(config) {
-        let opened = lock(&path).and_then(|lock| Ok((lock, read(&path)?)));
+        // The read comes first. An empty mount point can refuse the lock file, and would then
+        // count as a failed disk.
+        let opened = read(&path).and_then(|found| Ok((lock(&path)?, found)));
         let (lock, found) = match opened {
             Ok(opened) => opened,
             Err(OpenError::Io(message)) if path != Path::new(&config.metadata_log_dir) => {
@@ -203,7 +205,7 @@ fn read(path: &Path) -> Result<MetaProperties, OpenError> {
 
 fn not_formatted(path: &Path) -> OpenError {
     OpenError::Invalid(format!(
-        "{} has no meta.properties: run `corelane format` first",
+        "{} has no meta.properties: mount its volume or, if it is new, run `corelane format` first",
         path.display()
     ))
 }
@@ -315,6 +317,19 @@ mod tests {
         drop(opened);
         let error = open(&config(&[two.path(), one.path()])).expect_err("no metadata log");
         assert!(error.contains("Not a directory"), "{error}");
+    }
+
+    #[test]
+    fn an_empty_mount_point_is_not_a_failed_disk() {
+        let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::tempdir().expect("dir"));
+        format(one.path(), 1, "c");
+        let config = config(&[one.path(), two.path()]);
+        open(&config).expect_err("not mounted");
+        assert!(!two.path().join(LOCK_FILE).exists());
+        // This keeps even root from creating the file.
+        std::fs::create_dir(two.path().join(LOCK_FILE)).expect("created");
+        let error = open(&config).expect_err("not mounted");
+        assert!(error.contains("mount its volume"), "{error}");
     }
 
     #[test]

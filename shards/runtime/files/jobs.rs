@@ -105,6 +105,14 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
             };
             (first, Box::new(job))
         }
+        FileEffect::SetModified { token, path, modified_ms } => {
+            let first = path.clone();
+            let job = move |shared: &Shared| {
+                let result = despite_shortages(shared, || uring::set_modified(&path, modified_ms));
+                done(token, result.map_err(failed("set the modification time of", &path)))
+            };
+            (first, Box::new(job))
+        }
         FileEffect::List { token, directory } => {
             let path = directory.clone();
             let job = move |shared: &Shared| {

@@ -341,7 +341,8 @@ impl LogSet {
         }
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
-        log.set_corrupt_aside(&cx.setup.shared.set_aside);
+        let set_aside = cx.setup.shared.set_aside.for_topic(log.key().topic, cx.expiry_guard());
+        log.set_corrupt_aside(&set_aside);
         log.guard_expiry(cx.expiry_guard());
         log.share_cache_memory(&cx.setup.shared.logs.caches);
         if log.is_opening_existing() {

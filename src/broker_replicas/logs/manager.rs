@@ -300,6 +300,7 @@ impl LogManager {
             self.deleting.insert(log, offset);
             self.deletion_order.insert((offset, log));
         }
+        let id = self.logs[token].deletion_id(cx.now, cx.expiry_guard(), id);
         match has_files {
             true => self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects)),
             false => self.logs.discard(token),

@@ -24,13 +24,14 @@ impl Truncation {
     pub(super) fn run(self, cx: &mut Context<'_>, logs: &mut LogSet) {
         if logs.get(self.token).is_some_and(|log| log.is_open()) {
             let log = &mut logs[self.token];
+            let files = cx.setup.shared.set_aside.for_topic(log.key().topic, cx.expiry_guard());
             if let Some(end) = log.committed_end() {
-                log.set_truncated_aside(self.offset..end, cx.setup.shared.set_aside.clone());
+                log.set_truncated_aside(self.offset..end, files);
             } else if !matches!(self.extent, Extent::Restart(_))
                 && self.offset < log.unconfirmed_end()
             {
                 let offsets = self.offset..log.unconfirmed_end();
-                log.set_truncated_aside(offsets, cx.setup.shared.set_aside.for_unconfirmed());
+                log.set_truncated_aside(offsets, files.for_unconfirmed());
             }
             logs.run(cx, self.token, |log, now, effects, events| match self.extent {
                 Extent::Full => log.truncate_fully_and_start_at(now, self.offset, effects, events),

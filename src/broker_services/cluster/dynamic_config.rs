@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::NodeId;
-use base::{SortedMap, SortedSet};
+use base::{Duration, SortedMap, SortedSet};
 use broker_replicas::logs::{PartitionConfig, Syncs};
 use broker_replicas::setup::Setup;
 use config::{BrokerConfig, Layers, Pairs};
@@ -85,6 +85,16 @@ impl DynamicConfig {
         Arc::new(PartitionConfig::new(&config, broker).with_syncs(self.syncs(image, topic)))
     }
 
+    /// A topic's `file.delete.delay.ms`.
+    pub(crate) fn delete_delay(&self, image: &Image, topic: &str) -> Duration {
+        delete_delay(self.current(), &overrides(image, &Resource::topic(topic)))
+    }
+
+    /// `log.segment.delete.delay.ms`.
+    pub(crate) fn default_delete_delay(&self) -> Duration {
+        delete_delay(self.current(), &Pairs::new())
+    }
+
     pub(crate) fn syncs(&self, image: &Image, topic: &str) -> Syncs {
         if image.is_topic_synced(topic, self.is_default_synced) {
             Syncs::EveryRecord
@@ -102,6 +112,11 @@ impl DynamicConfig {
 
 fn is_default_synced(broker: &BrokerConfig) -> bool {
     broker.stored_topic_config(&Pairs::new()).0.flush_messages == 1
+}
+
+fn delete_delay(broker: &BrokerConfig, overrides: &Pairs) -> Duration {
+    let (config, _) = broker.stored_topic_config(overrides);
+    Duration::from_millis(u64::try_from(config.file_delete_delay_ms).unwrap_or(0))
 }
 
 fn resource_of(node: NodeId) -> Resource {

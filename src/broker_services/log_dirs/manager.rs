@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet, Token};
+use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet, Token, Uuid};
 use broker_replicas::context::Context;
 use broker_replicas::files::{FileStep, ReserveStep};
 use broker_replicas::logs::POSITIONS_PER_TURN;
 use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
 use broker_replicas::topics::METADATA_TOPIC;
-use commitlog::{Directory, DirectoryEvent, DirectoryStep};
+use commitlog::{DeletionTime, Directory, DirectoryEvent, DirectoryStep};
 use io_api::{Effect, FileEffect, FileOutcome};
+use metadata::Image;
 use shard_messages::{
     CheckpointReport, DiskSpace, LogDirectory, Message, Published, Reply, Request,
 };
@@ -24,6 +25,7 @@ use super::ledger::File;
 use super::reserve::Reserve;
 use super::set_aside::SetAsideRetention;
 use super::strays::{self, Replicas};
+use crate::cluster::DynamicConfig;
 
 /// How long a full directory may hold up the loading, truncations and deletions of the others.
 const FULL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,12 +47,19 @@ enum Stage {
     /// Checking which of a partition's several logs are marked as copies.
     FindingCopies,
     /// Renaming strays. No log may be opened or created before that is durable.
-    Renaming {
-        keeps_deleted: bool,
-    },
+    Renaming,
     Loaded,
     /// Loading failed, or the node was stopped first.
     Aborted,
+}
+
+/// A deleted log or set-aside file that waits for its removal, and that no shard owns.
+#[derive(Debug)]
+struct Deleted {
+    name: String,
+    /// `None` if Kafka or an earlier release has deleted it.
+    time: Option<DeletionTime>,
+    known_since: Instant,
 }
 
 /// The owner of the directories' top-level files. Only the primary shard's manager is used.
@@ -71,6 +80,7 @@ pub struct LogDirManager {
     /// because the metadata log may need their space to open.
     reserves: SortedMap<u16, Reserve>,
     set_aside: SortedMap<u16, SetAsideRetention>,
+    deleted: SortedMap<u16, Vec<Deleted>>,
     /// Full directories whose partitions can be handed over only by fencing the broker.
     fencing: SortedSet<u16>,
     /// The broker epoch for the clean shutdown marker.
@@ -89,6 +99,7 @@ impl LogDirManager {
             stage: Stage::Listing,
             reserves: reserves.collect::<SortedMap<_, _>>(),
             set_aside: SortedMap::new(),
+            deleted: SortedMap::new(),
             fencing: SortedSet::new(),
             directories: Vec::new(),
             found: Vec::new(),
@@ -148,6 +159,12 @@ impl LogDirManager {
                     *found = inventory(&listing);
                     let retention = SetAsideRetention::new(cx, index, listing.set_aside);
                     self.set_aside.insert(index, retention);
+                    for (name, time) in listing.deleted {
+                        self.add_deleted(cx, index, name, time);
+                    }
+                }
+                DirectoryEvent::FileDeleted(name, time) => {
+                    self.add_deleted(cx, index, name, Some(time));
                 }
                 DirectoryEvent::FuturesFound(copies) => {
                     for copy in copies {
@@ -229,13 +246,11 @@ impl LogDirManager {
                 Stage::Listing => self.find_futures(cx, replicas),
                 Stage::FindingCopies => self.rename_strays(cx, replicas),
                 // No shard would open, and so delete, a replica that was removed meanwhile.
-                Stage::Renaming { .. } if self.is_idle() && replicas.has_strays(&self.found) => {
+                Stage::Renaming if self.is_idle() && replicas.has_strays(&self.found) => {
                     self.rename_strays(cx, replicas);
                 }
-                Stage::Renaming { keeps_deleted } if self.is_idle() => {
-                    return Some(self.finish_loading(cx, keeps_deleted));
-                }
-                Stage::Renaming { .. } | Stage::Loaded | Stage::Aborted => break,
+                Stage::Renaming if self.is_idle() => return Some(self.finish_loading(cx)),
+                Stage::Renaming | Stage::Loaded | Stage::Aborted => break,
             }
         }
         None
@@ -254,10 +269,10 @@ impl LogDirManager {
 
     fn rename_strays(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
         match strays::plan(replicas, &cx.setup.log_directories, &mut self.found, &mut self.random) {
-            Ok(plan) => {
-                self.stage = Stage::Renaming { keeps_deleted: plan.keeps_deleted };
+            Ok(renamings) => {
+                self.stage = Stage::Renaming;
                 let directories = (0..).zip(&mut self.directories);
-                for ((index, directory), renamings) in directories.zip(plan.renamings) {
+                for ((index, directory), renamings) in directories.zip(renamings) {
                     with_files(cx, index, |out| directory.prepare(renamings, out));
                 }
             }
@@ -268,18 +283,10 @@ impl LogDirManager {
         }
     }
 
-    fn finish_loading(&mut self, cx: &mut Context<'_>, keeps_deleted: bool) -> LogDirEvent {
+    fn finish_loading(&mut self, cx: &mut Context<'_>) -> LogDirEvent {
         self.stage = Stage::Loaded;
         self.first_view = cx.view.cloned().map(Arc::new);
         self.expect_recoveries(cx.setup);
-        // A directory can go offline after the strays were planned.
-        if keeps_deleted || self.found.iter().any(|it| it.offline.is_some()) {
-            tracing::info!("keeping any deleted logs because a log is missing or offline");
-        } else {
-            for (index, directory) in (0..).zip(&mut self.directories) {
-                with_files(cx, index, |out| directory.remove_deleted(out));
-            }
-        }
         self.publish(cx)
     }
 
@@ -397,6 +404,7 @@ impl LogDirManager {
         cx: &mut Context<'_>,
         index: u16,
         done: (ReserveStep, FileOutcome),
+        config: &DynamicConfig,
     ) -> Option<LogDirEvent> {
         let reserve = self.reserves.get_mut(&index)?;
         let (before, is_measurement) = (reserve.state(), matches!(done.0, ReserveStep::Measure));
@@ -408,20 +416,15 @@ impl LogDirManager {
         }
         if is_measurement {
             cx.setup.shared.copy_rooms[usize::from(index)].on_measured(reserve.measured());
-            // The preparation begins to change the directories, and may itself wait for space.
-            if matches!(self.stage, Stage::Renaming { .. } | Stage::Loaded)
-                && let Some(retention) = self.set_aside.get_mut(&index)
-            {
-                retention.on_measured(cx);
+            if self.may_change_files() {
+                self.remove_expired(cx, index, config);
+                self.delete_set_aside(cx, index);
+                if let Some(retention) = self.set_aside.get_mut(&index) {
+                    retention.on_measured(cx);
+                }
             }
         }
         self.on_space(cx, index, before)
-    }
-
-    pub fn on_set_aside_file(&mut self, cx: &mut Context<'_>, index: u16, outcome: FileOutcome) {
-        if let Some(retention) = self.set_aside.get_mut(&index) {
-            retention.on_file(cx, outcome);
-        }
     }
 
     /// A write of any shard did not fit.
@@ -511,6 +514,78 @@ impl LogDirManager {
     }
 }
 
+/// Deleted and set-aside files.
+impl LogDirManager {
+    /// Deletes the set-aside files of the topics that the latest image has deleted.
+    pub fn on_metadata(&mut self, cx: &mut Context<'_>, old: &Image, config: &DynamicConfig) {
+        self.set_aside.values_mut().for_each(|it| it.on_metadata(cx, old, config));
+        if self.may_change_files() {
+            (0..self.directories.len() as u16).for_each(|index| self.delete_set_aside(cx, index));
+        }
+    }
+
+    pub fn on_set_aside_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        outcome: FileOutcome,
+        config: &DynamicConfig,
+    ) {
+        if let Some(retention) = self.set_aside.get_mut(&index) {
+            retention.on_file(cx, outcome, config);
+            self.delete_set_aside(cx, index);
+        }
+    }
+
+    /// A node that refuses to start changes nothing. The preparation may itself wait for space.
+    fn may_change_files(&self) -> bool {
+        matches!(self.stage, Stage::Renaming | Stage::Loaded)
+    }
+
+    fn delete_set_aside(&mut self, cx: &mut Context<'_>, index: u16) {
+        let Some(retention) = self.set_aside.get_mut(&index) else { return };
+        let directory = &mut self.directories[usize::from(index)];
+        for (name, time) in retention.take_deleted(cx) {
+            tracing::info!(file = %name, "deleting set-aside records with their topic");
+            let random = Uuid::random(&mut self.random);
+            with_files(cx, index, |out| directory.delete_file(&name, time, random, out));
+        }
+    }
+
+    fn add_deleted(
+        &mut self,
+        cx: &Context<'_>,
+        index: u16,
+        name: String,
+        time: Option<DeletionTime>,
+    ) {
+        let deleted = Deleted { name, time, known_since: cx.now.mono };
+        self.deleted.entry(index).or_default().push(deleted);
+    }
+
+    /// Follows each measurement of the directory's free space, and so needs no timer. Like the logs
+    /// of this process, a full directory does not wait for the delay.
+    fn remove_expired(&mut self, cx: &mut Context<'_>, index: u16, config: &DynamicConfig) {
+        let (is_full, now, mut default_delay) = (self.is_full(index), cx.now, None);
+        let mut has_expired = |it: &Deleted| {
+            let known_for = now.mono.since(it.known_since);
+            match it.time {
+                Some(time) => time.has_expired(now, cx.expiry_guard(), known_for),
+                // The dynamic configs apply once the directories are loaded.
+                None if self.stage != Stage::Loaded => false,
+                None => {
+                    known_for >= *default_delay.get_or_insert_with(|| config.default_delete_delay())
+                }
+            }
+        };
+        let deleted = self.deleted.entry(index).or_default();
+        let expired = deleted.extract_if(.., |it| is_full || has_expired(it));
+        let names = expired.map(|it| it.name).collect();
+        let directory = &mut self.directories[usize::from(index)];
+        with_files(cx, index, |out| directory.remove_deleted(names, is_full, out));
+    }
+}
+
 fn holds_metadata(setup: &Setup, index: u16) -> bool {
     let path = &setup.log_directories[usize::from(index)].path;
     path.as_os_str() == setup.config.metadata_log_dir.as_str()
@@ -542,7 +617,7 @@ mod tests {
         let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
         let logs = [0, 1].map(|index| (name(index), Default::default())).into_iter().collect();
         manager.found = vec![LogDirectory { logs, ..LogDirectory::default() }];
-        manager.stage = Stage::Renaming { keeps_deleted: false };
+        manager.stage = Stage::Renaming;
         fixture.set_replicas(key(1), &[2]);
         assert!(manager.advance_loading(&mut fixture.cx()).is_some());
         assert!(manager.found[0].logs.keys().eq([&name(0)]));

@@ -1,15 +1,19 @@
 //! Expires the records that are set aside in one log directory, gives them up before they would
-//! fill it, and notices when an operator removes them (decision 0084).
+//! fill it, and notices when an operator removes them or deletes their topic (decision 0084).
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap, TopicId};
 use broker_replicas::context::Context;
 use broker_replicas::files::FileStep;
-use commitlog::{CopyKind, CopyRoom, SetAsideFile};
+use commitlog::{CopyKind, CopyRoom, DeletionTime, SetAsideFile};
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, FileRef};
+use metadata::Image;
+
+use crate::cluster::DynamicConfig;
 
 /// How often a directory is listed while it has such files.
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,6 +29,8 @@ pub(super) struct SetAsideRetention {
     room: CopyRoom,
     /// Each with the time at which this process learned of it.
     files: Vec<(SetAsideFile, Instant)>,
+    /// The topics of those files that are deleted.
+    deleted_topics: SortedMap<TopicId, DeletionTime>,
     /// `None` while an effect is in flight.
     list_at: Option<Instant>,
     /// No listing starts earlier. From then on, a lack of space starts one ahead of `list_at`.
@@ -59,16 +65,47 @@ impl SetAsideRetention {
             // An ordinary power loss can leave unconfirmed records.
             tracing::info!(%directory, files, "{FOUND}");
         }
-        let files = found.into_iter().map(|file| (file, now)).collect();
-        let queued = VecDeque::new();
-        Self { index, path, room, files, list_at: Some(now), settled_at: now, queued }
+        let identify = |file| {
+            let topic_id = cx.image.and_then(|image| find_topic(image, &file));
+            (SetAsideFile { topic_id, ..file }, now)
+        };
+        Self {
+            index,
+            path,
+            room,
+            files: found.into_iter().map(identify).collect(),
+            deleted_topics: SortedMap::new(),
+            list_at: Some(now),
+            settled_at: now,
+            queued: VecDeque::new(),
+        }
+    }
+
+    /// Notes the topics that the latest image has deleted.
+    pub(super) fn on_metadata(&mut self, cx: &Context<'_>, old: &Image, config: &DynamicConfig) {
+        self.add_new_files(cx);
+        self.find_deleted_topics(cx, |id| Some(config.delete_delay(old, &old.topic(id)?.name)));
+    }
+
+    /// Hands over the files of deleted topics, unless an effect could still change them.
+    pub(super) fn take_deleted(&mut self, cx: &Context<'_>) -> Vec<(Arc<str>, DeletionTime)> {
+        let mut deleted = Vec::new();
+        if self.list_at.is_some() && !self.deleted_topics.is_empty() {
+            let topics = std::mem::take(&mut self.deleted_topics);
+            self.files.retain(|(file, _)| {
+                let Some(time) = file.topic_id.and_then(|id| topics.get(&id)) else { return true };
+                cx.setup.shared.set_aside.set_size(&self.path, &file.name, None);
+                deleted.push((Arc::clone(&file.name), *time));
+                false
+            });
+        }
+        deleted
     }
 
     /// Follows each measurement of the directory's free space, and so needs no timer.
     pub(super) fn on_measured(&mut self, cx: &mut Context<'_>) {
         let (now, Some(list_at)) = (cx.now.mono, self.list_at) else { return };
-        let new = cx.setup.shared.set_aside.take_new(&self.path);
-        self.files.extend(new.into_iter().map(|file| (file, now)));
+        self.add_new_files(cx);
         if !self.files.is_empty()
             && self.settled_at <= now
             && (list_at <= now || !self.files_to_give_up(cx).is_empty())
@@ -77,10 +114,17 @@ impl SetAsideRetention {
         }
     }
 
-    pub(super) fn on_file(&mut self, cx: &mut Context<'_>, outcome: FileOutcome) {
+    pub(super) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        outcome: FileOutcome,
+        config: &DynamicConfig,
+    ) {
         let result = match outcome {
             FileOutcome::Listed(result) => result.map(|entries| {
                 self.update_sizes(cx, &entries);
+                // A log can finish a file after its topic was deleted.
+                self.find_deleted_topics(cx, |_| Some(config.default_delete_delay()));
                 self.queue_removals(cx);
             }),
             outcome => outcome.done(),
@@ -99,6 +143,32 @@ impl SetAsideRetention {
         }
     }
 
+    fn add_new_files(&mut self, cx: &Context<'_>) {
+        // A listing that is in flight may lack them.
+        if self.list_at.is_some() {
+            let new = cx.setup.shared.set_aside.take_new(&self.path);
+            self.files.extend(new.into_iter().map(|file| (file, cx.now.mono)));
+        }
+    }
+
+    /// Only a topic that this process has known counts. One that is merely missing from the
+    /// metadata leaves its files, as it leaves its stray logs.
+    fn find_deleted_topics(
+        &mut self,
+        cx: &Context<'_>,
+        delay: impl Fn(TopicId) -> Option<Duration>,
+    ) {
+        let Some(image) = cx.image else { return };
+        for id in self.files.iter().filter_map(|(file, _)| file.topic_id) {
+            if image.topic(id).is_none()
+                && !self.deleted_topics.contains_key(&id)
+                && let Some(delay) = delay(id)
+            {
+                self.deleted_topics.insert(id, DeletionTime::new(cx.now, cx.expiry_guard(), delay));
+            }
+        }
+    }
+
     fn update_sizes(&mut self, cx: &Context<'_>, entries: &[DirectoryEntry]) {
         self.files.retain_mut(|(file, _)| {
             let found = entries.binary_search_by(|entry| entry.name.as_str().cmp(&file.name));
@@ -113,7 +183,7 @@ impl SetAsideRetention {
 
     fn queue_removals(&mut self, cx: &Context<'_>) {
         let remove = |path| FileEffect::Remove { token: (), path, files: Vec::new() };
-        for (file, _) in self.files.iter().filter(|(_, since)| has_expired(cx, *since)) {
+        for (file, _) in self.files.iter().filter(|(file, since)| has_expired(cx, file, *since)) {
             let path = self.path.join(&*file.name);
             tracing::warn!(file = %path.display(), "removing expired records that were set aside");
             self.queued.push_back(remove(path));
@@ -197,10 +267,21 @@ fn kind_of(cx: &Context<'_>, file: &SetAsideFile) -> CopyKind {
     }
 }
 
-/// Only the monotonic clock counts, so that a wrong wall clock cannot remove the last copy.
-fn has_expired(cx: &Context<'_>, since: Instant) -> bool {
+/// The topic of a file that an earlier process has left, unless several topics match its name.
+fn find_topic(image: &Image, file: &SetAsideFile) -> Option<TopicId> {
+    let (name, may_be_shortened) = file.topic_name();
+    if !may_be_shortened {
+        return image.topic_by_name(name).map(|topic| topic.id);
+    }
+    let mut topics = image.topics().values().filter(|topic| topic.name.starts_with(name));
+    topics.next().filter(|_| topics.next().is_none()).map(|topic| topic.id)
+}
+
+fn has_expired(cx: &Context<'_>, file: &SetAsideFile, since: Instant) -> bool {
     let retention_ms = cx.setup.config.simple.corelane_set_aside_retention_ms;
-    cx.now.mono.since(since) >= Duration::from_millis(retention_ms.unsigned_abs())
+    let delay = Duration::from_millis(retention_ms.unsigned_abs());
+    let time = DeletionTime { at_ms: file.truncated_ms, delay };
+    time.has_expired(cx.now, cx.expiry_guard(), cx.now.mono.since(since))
 }
 
 #[cfg(test)]

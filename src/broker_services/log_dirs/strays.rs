@@ -14,7 +14,6 @@
 //! | only a future or provisional log, while a directory is offline | keep the partition offline |
 //! | only a future log, in the assigned directory | promote it |
 //! | only a future log, in another directory | mark it as a stray |
-//! | deleted logs | remove them, unless a log is missing or a directory is offline |
 //!
 //! A log is *provisional* if it has the copy mark of a move, or no topic id because its disk
 //! failed while it was being created.
@@ -25,14 +24,6 @@ use broker_replicas::topics::METADATA_TOPIC;
 use commitlog::{Renaming, deleted_directory_name, stray_directory_name};
 use metadata::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition};
 use shard_messages::{FoundLog, LogDirectory};
-
-/// What to do before logs are opened.
-pub(super) struct Plan {
-    /// The renamings in each log directory.
-    pub(super) renamings: Vec<Vec<Renaming>>,
-    /// Whether deleted logs stay. After an interrupted move, one may be a missing log's only copy.
-    pub(super) keeps_deleted: bool,
-}
 
 /// The logs of one directory whose copy mark matters: another log of the partition exists, or may
 /// exist in an offline directory.
@@ -48,14 +39,14 @@ pub(super) fn possible_copies(
     found[index].logs.keys().filter(may_be_copy).cloned().collect()
 }
 
-/// Plans the renamings and updates `found` to the state after them. The error is a message about
-/// duplicate logs that only the operator can choose between.
+/// Plans each directory's renamings and updates `found` to the state after them. The error is a
+/// message about duplicate logs that only the operator can choose between.
 pub(super) fn plan(
     replicas: Replicas<'_>,
     directories: &[LogDirectorySetup],
     found: &mut [LogDirectory],
     random: &mut Random,
-) -> Result<Plan, String> {
+) -> Result<Vec<Vec<Renaming>>, String> {
     let renamings = vec![Vec::new(); found.len()];
     let mut planner = Planner { replicas, directories, random, renamings };
     for (index, directory) in found.iter_mut().enumerate() {
@@ -67,13 +58,11 @@ pub(super) fn plan(
         logs.for_each(|log| log.is_provisional = false);
     }
     planner.resolve_futures(found);
-    let missing = replicas.missing(found);
     match has_offline(found) {
         true => warn_of_unused_copies(directories, found),
-        false => warn_of_lost_logs(directories, found, &missing),
+        false => warn_of_lost_logs(directories, found, &replicas.missing(found)),
     }
-    let keeps_deleted = has_offline(found) || !missing.is_empty();
-    Ok(Plan { renamings: planner.renamings, keeps_deleted })
+    Ok(planner.renamings)
 }
 
 /// The replicas that the metadata assigns to this node.
@@ -356,9 +345,8 @@ mod tests {
         found
     }
 
-    /// What remains in each directory (`m` for a provisional log, `x>y` for a renaming), and
-    /// whether deleted logs are kept.
-    fn decided(contents: &[&str]) -> Result<(Vec<String>, bool), String> {
+    /// What remains in each directory (`m` for a provisional log, `x>y` for a renaming).
+    fn decided(contents: &[&str]) -> Result<Vec<String>, String> {
         let image = image();
         let mut random = Random::new(1);
         let mut found: Vec<LogDirectory> = contents.iter().map(|it| directory(it)).collect();
@@ -371,7 +359,7 @@ mod tests {
         });
         let setups: Vec<_> = setups.collect();
         let plan = plan(Replicas::new(&image, NODE), &setups, &mut found, &mut random)?;
-        let kept = found.iter().zip(plan.renamings).map(|(found, renamings)| {
+        let kept = found.iter().zip(plan).map(|(found, renamings)| {
             let logs = found.logs.iter().map(|(log, found)| match found.is_provisional {
                 true => "m".to_owned(),
                 false => log.topic.to_string(),
@@ -385,7 +373,7 @@ mod tests {
             let words: Vec<String> = logs.chain(futures).chain(renamed).collect();
             words.join(" ")
         });
-        Ok((kept.collect(), plan.keeps_deleted))
+        Ok(kept.collect())
     }
 
     #[test]
@@ -434,7 +422,7 @@ mod tests {
         ];
         for (contents, expected) in table {
             let decided = decided(contents).expect("the logs are unambiguous");
-            assert_eq!(decided.0, *expected, "{contents:?}");
+            assert_eq!(decided, *expected, "{contents:?}");
         }
     }
 
@@ -447,22 +435,5 @@ mod tests {
             assert!(message.contains(&both), "{message}");
         }
         assert!(decided(&["t", "t-"]).is_ok(), "an offline log is not a duplicate");
-    }
-
-    #[test]
-    fn deleted_logs_are_kept_while_a_log_is_missing() {
-        let table: &[(&[&str], bool)] = &[
-            (&["t", ""], false),
-            (&["", "t"], false),
-            (&["f", ""], false),
-            (&["", ""], true),
-            (&["o", ""], true),
-            (&["", "f"], true),
-            (&["t", "-"], true),
-        ];
-        for (contents, keeps_deleted) in table {
-            let decided = decided(contents).expect("the logs are unambiguous");
-            assert_eq!(decided.1, *keeps_deleted, "{contents:?}");
-        }
     }
 }

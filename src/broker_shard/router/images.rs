@@ -32,6 +32,9 @@ impl Router {
         if cx.setup.is_primary() {
             let (table, image) = (cx.setup.shared.clients.topics(), &view.image);
             table.prune(|id| image.topic(id).is_some());
+            if let Some(old) = old {
+                self.log_dir_manager.on_metadata(cx, old, &self.config);
+            }
         }
         match old {
             _ if self.lifecycle.is_stopping() => {}

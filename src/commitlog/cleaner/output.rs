@@ -109,6 +109,13 @@ impl CleanedSegment {
         self.segment.bytes
     }
 
+    /// Gives the written `.log` the age of the segments that it replaces. After a restart, that is
+    /// the only age of a segment that is empty or has no timestamps.
+    pub(crate) fn keep_age<T: Copy>(&self, token: T, out: &mut Vec<FileEffect<T>>) {
+        let (path, modified_ms) = (self.file.path().to_path_buf(), self.segment.modified_ms);
+        out.push(FileEffect::SetModified { token, path, modified_ms });
+    }
+
     /// Writes the indexes and syncs every file.
     pub(crate) fn seal<T: Copy>(
         &mut self,

@@ -519,6 +519,7 @@ impl Round {
         } else if let Some(cursor) = group.cursor.next(segments, group.last.plus(1)) {
             group.cursor = read(segments, cursor, &self.pace, out);
         } else {
+            output.keep_age(STEP, out);
             output.seal(segments.directory(), STEP, out);
             return Stage::Sealing(group);
         }

@@ -514,6 +514,11 @@ impl Log {
         }
     }
 
+    /// The id for the `-delete` name of this log, from which a later process knows when it expires.
+    pub fn deletion_id(&self, now: Now, guard: base::ExpiryGuard, random: Uuid) -> Uuid {
+        crate::DeletionTime::new(now, guard, self.config.file_delete_delay).id(random)
+    }
+
     /// Deletes the log. Once no effect is in flight, its directory gets a name made with `unique`
     /// ([`LogEvent::Renamed`]). It is removed after `file.delete.delay.ms` ([`LogEvent::Deleted`]),
     /// so that slices that are being sent stay readable.

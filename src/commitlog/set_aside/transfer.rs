@@ -77,7 +77,7 @@ impl Transfer {
     ) -> Option<Self> {
         let directory = directory.parent()?;
         let bytes = piece.range.len() as u64;
-        let reserved = files.reserve(directory, partition, &piece, now.wall_ms);
+        let reserved = files.reserve(directory, partition, &piece, now);
         let Some(reservation) = reserved else {
             match files.is_unconfirmed() {
                 true => tracing::warn!(%partition, bytes, "no room for unconfirmed records"),

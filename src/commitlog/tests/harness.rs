@@ -99,6 +99,9 @@ impl Disk {
             FileEffect::MakeDirectory { token, .. } => {
                 ("make directory", token, FileOutcome::Done(Ok(())))
             }
+            FileEffect::SetModified { token, .. } => {
+                ("set modified", token, FileOutcome::Done(Ok(())))
+            }
             FileEffect::List { token, directory } => {
                 ("list", token, FileOutcome::Listed(Ok(self.list(&directory))))
             }

@@ -23,9 +23,9 @@ fn a_killed_broker_that_flushes_has_every_acknowledged_record() {
 
 #[test]
 fn recreated_topic_has_only_its_own_records_and_the_old_log_is_removed() {
-    // The deletion must still be pending at the shutdown, but Kafka waits for the delay again after
-    // a restart. Retention is off because the records have old timestamps.
-    let delay = if target() == Target::Kafka { "30000" } else { "3600000" };
+    // The deletion must still be pending at the shutdown, and its delay continues after the
+    // restart. Retention is off because the records have old timestamps.
+    let delay = "30000";
     let settings = [("log.segment.delete.delay.ms", delay), ("log.retention.ms", "-1")];
     let mut broker = Broker::start(&settings);
     let list = broker.path("offsets.json");

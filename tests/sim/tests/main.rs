@@ -7,6 +7,7 @@ mod compaction;
 mod configs;
 mod crowds;
 mod damage_reports;
+mod deletions;
 mod demotion;
 mod dismissal;
 mod doubtful_reads;

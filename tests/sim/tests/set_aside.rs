@@ -9,9 +9,11 @@ use io_api::FileEffect;
 use records::Batches;
 use sim::fault::Fault;
 use sim::node::FIRST_DIRECTORY;
-use sim::scripted::{Cluster, Configs};
+use sim::scripted::{Cluster, Configs, Entity};
 use sim_driver::{Crash, DirectoryFault, Disk};
 use telemetry::NodeReport;
+
+use crate::deletions::{delete_topic, deleted};
 
 /// The first leader. Only odd nodes publish reports.
 const OLD: usize = 1;
@@ -158,6 +160,44 @@ fn the_files_expire_on_time_whatever_the_wall_clock_says() {
     cluster.world().set_wall_clock(OLD, 86_400_000);
     let elapsed_ms = cluster.wait_until("they expire", |it| files(it).is_empty());
     assert!((29_000..45_000).contains(&elapsed_ms), "{elapsed_ms}");
+}
+
+#[test]
+fn a_restart_does_not_reset_the_age_of_the_files() {
+    let mut cluster = diverged(&[("corelane.set.aside.retention.ms", "40000")]);
+    rejoin(&mut cluster);
+    let truncated_at = cluster.now();
+    cluster.run_ms(25_000);
+    cluster.stop(OLD);
+    rejoin(&mut cluster);
+    cluster.wait_until("they expire", |it| files(it).is_empty());
+    let elapsed_ms = cluster.ms_since(truncated_at);
+    assert!((38_000..55_000).contains(&elapsed_ms), "{elapsed_ms}");
+}
+
+#[test]
+fn the_files_go_with_their_topic_even_if_its_name_is_used_again() {
+    for (restarts_before, restarts_after) in [(false, false), (false, true), (true, false)] {
+        let mut cluster = diverged(&[]);
+        cluster.alter(Entity::Topic("t"), &[("file.delete.delay.ms", "20000")]);
+        rejoin(&mut cluster);
+        if restarts_before {
+            cluster.stop(OLD);
+            rejoin(&mut cluster);
+        }
+        let count = files(&mut cluster).len();
+        delete_topic(&mut cluster, NEW, "t");
+        let deleted_at = cluster.now();
+        cluster.create_topic("t", &[OLD, NEW], &[]);
+        if restarts_after {
+            cluster.stop(OLD);
+            rejoin(&mut cluster);
+        }
+        cluster.run_ms(19_000 - cluster.ms_since(deleted_at));
+        assert_eq!((files(&mut cluster).len(), deleted(&mut cluster, OLD)), (0, count + 1));
+        cluster.run_ms(3_000);
+        assert_eq!((deleted(&mut cluster, OLD), metrics(&mut cluster)), (0, (0, 0)));
+    }
 }
 
 #[test]

@@ -299,7 +299,7 @@ impl FutureReplicas {
         self.copier.stop(source);
         self.state(source).stage = Stage::Cancelling;
         let future = self.future_of(source).expect("a cancellable move has a future");
-        let id = Uuid::random(&mut self.random);
+        let id = self.deletion_id(cx, &logs[future]);
         logs.run(cx, future, |log, _, effects, _| log.delete(id, effects));
         logs.count_dirty_bytes(future);
     }
@@ -482,11 +482,15 @@ impl FutureReplicas {
     }
 
     fn retire_source(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, pair: LogPair) -> Stage {
-        let name =
-            deleted_directory_name(logs[pair.source].partition(), Uuid::random(&mut self.random));
+        let id = self.deletion_id(cx, &logs[pair.source]);
+        let name = deleted_directory_name(logs[pair.source].partition(), id);
         logs[pair.future].pause_file_deletion();
         logs.run(cx, pair.source, |log, _, effects, _| log.rename(&name, effects));
         Stage::Retiring
+    }
+
+    fn deletion_id(&mut self, cx: &Context<'_>, log: &Log) -> Uuid {
+        log.deletion_id(cx.now, cx.expiry_guard(), Uuid::random(&mut self.random))
     }
 }
 
@@ -676,7 +680,7 @@ impl FutureReplicas {
         logs[source].set_paused(false);
         let future = self.future_of(source).filter(|it| logs[*it].state() != LogState::Failed);
         self.remove(source).filter(|state| state.stage != Stage::Cancelling)?;
-        let id = Uuid::random(&mut self.random);
+        let id = self.deletion_id(cx, &logs[future?]);
         logs.run(cx, future?, |log, _, effects, _| log.delete(id, effects));
         future
     }

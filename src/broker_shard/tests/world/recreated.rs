@@ -73,7 +73,7 @@ fn a_recreated_topic_starts_empty() {
 }
 
 #[test]
-fn startup_removes_logs_marked_for_deletion() {
+fn logs_marked_for_deletion_outlast_a_restart_until_their_delay_ends() {
     for shutdown in SHUTDOWNS {
         let mut world = World::new(1, 2, FaultPlan::fault_free());
         world.create_topic("orders", 2);
@@ -89,6 +89,11 @@ fn startup_removes_logs_marked_for_deletion() {
         world.start();
         assert_eq!(fetched(&mut world, "orders", 0, 0), ["b"], "{shutdown:?}");
         world.pause();
+        assert_eq!(partition_dirs(&mut world, "-delete").len(), 2, "{shutdown:?}");
+        let expired_at = world.now() + base::Duration::from_secs(62);
+        while world.now() < expired_at {
+            world.pause();
+        }
         assert_eq!(partition_dirs(&mut world, "-delete"), [""; 0], "{shutdown:?}");
     }
 }
