@@ -85,7 +85,7 @@ enum Step {
 #[derive(Debug)]
 pub enum DirectoryEvent {
     /// The directory was read, and is unchanged.
-    Opened(FoundDirectory),
+    Opened(Box<FoundDirectory>),
     /// The requested logs that have the future replica marker.
     FuturesFound(Vec<TopicPartition>),
     /// A checkpoint is durable.
@@ -451,7 +451,7 @@ impl Directory {
                 let behind = CheckpointKind::ALL.into_iter().find(|other| *other > kind);
                 let Some(next) = behind else {
                     self.reading = None;
-                    events.push(DirectoryEvent::Opened(std::mem::take(&mut self.found)));
+                    events.push(DirectoryEvent::Opened(Box::new(std::mem::take(&mut self.found))));
                     return Ok(());
                 };
                 next
@@ -833,7 +833,7 @@ mod tests {
             let mut bench = Self { disk, directory, out, events: Vec::new() };
             bench.run();
             match bench.events.remove(0) {
-                DirectoryEvent::Opened(found) => (bench, found),
+                DirectoryEvent::Opened(found) => (bench, *found),
                 other => panic!("{other:?}"),
             }
         }

@@ -157,7 +157,7 @@ fn an_index_entry_beyond_the_end_hides_no_record() {
     let mut disk = fixture();
     for (path, content) in &mut disk.files {
         if path.extension().is_some_and(|extension| extension == "index") {
-            for entry in content.chunks_exact_mut(8) {
+            for entry in content.as_chunks_mut::<8>().0 {
                 entry[4..].copy_from_slice(&i32::MAX.to_be_bytes());
             }
         }

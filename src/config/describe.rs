@@ -260,7 +260,7 @@ fn sources(layers: &Layers, name: &str, is_sensitive: bool) -> Vec<Synonym> {
     let mut add = |source: Source, get: &dyn Fn(&str) -> Option<String>| {
         for name in &names {
             if let Some(value) = get(name) {
-                let value = Some(value).filter(|_| !is_sensitive);
+                let value = (!is_sensitive).then_some(value);
                 sources.push(Synonym { name: (*name).to_owned(), value, source });
             }
         }

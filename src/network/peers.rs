@@ -871,11 +871,11 @@ impl<T> Peer<T> {
             Link::Authenticating { deadline, poll_at, .. } => poll_at.unwrap_or(deadline),
             Link::None | Link::BackingOff { .. } | Link::Open { .. } => Instant::FAR_FUTURE,
         };
-        for index in 0..self.sent.len() {
-            at = at.min(self.sent[index].deadline);
+        for request in &self.sent {
+            at = at.min(request.deadline);
         }
-        for index in 0..self.unsent.len() {
-            at = at.min(self.unsent[index].deadline);
+        for request in &self.unsent {
+            at = at.min(request.deadline);
         }
         at
     }

@@ -506,7 +506,8 @@ mod tests {
         let state = State { disk: Disk::new(1 << 20), mode: Mode::Running(None), generation: 0 };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
         let create = |handler: &FuseHandler, name: &str| {
-            handler.create(INodeNo::ROOT, OsStr::new(name), 0o644, false).map(|_| ())
+            let mode = fuser::Mode::from_bits_truncate(0o644);
+            handler.create(INodeNo::ROOT, OsStr::new(name), mode, false).map(|_| ())
         };
         let earlier = FuseHandler::for_new_mount(&shared);
         assert!(create(&earlier, "before").is_ok());

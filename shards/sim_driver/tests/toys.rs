@@ -128,7 +128,8 @@ impl Log {
             }
             Stage::Reading => {
                 let bytes = outcome.read().unwrap_or_default();
-                let whole = bytes.chunks_exact(LINE_BYTES).take_while(|line| line[31] == b'\n');
+                let whole =
+                    bytes.as_chunks::<LINE_BYTES>().0.iter().take_while(|line| line[31] == b'\n');
                 self.length = (whole.count() * LINE_BYTES) as u64;
                 effects.file(FileEffect::Truncate { token, file, length: self.length });
                 Stage::Truncating

@@ -264,7 +264,7 @@ impl LogSet {
         log.is_current
     }
 
-    pub(crate) fn is_any_loading(&self) -> bool {
+    pub fn is_any_loading(&self) -> bool {
         !self.loading.is_empty()
     }
 

@@ -188,14 +188,15 @@ mod tests {
             let (mut fixture, mut lifecycle) = (Fixture::new(""), Lifecycle::default());
             lifecycle.on_loaded(&fixture.setup);
             for is_image in [is_image_first, !is_image_first] {
-                assert!(!lifecycle.try_run(&fixture.cx()));
+                assert!(!lifecycle.may_run(&fixture.cx()));
                 match is_image {
                     true => fixture.register_broker(1),
                     false => lifecycle.on_registered(&mut fixture.cx(), Ok(7)),
                 }
             }
-            assert!(lifecycle.try_run(&fixture.cx()));
-            assert!(!lifecycle.try_run(&fixture.cx()));
+            assert!(lifecycle.may_run(&fixture.cx()));
+            lifecycle.run(&fixture.setup);
+            assert!(!lifecycle.may_run(&fixture.cx()));
         }
     }
 

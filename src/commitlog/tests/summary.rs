@@ -31,7 +31,7 @@ fn open_directory(disk: &mut Disk) -> (Directory, FoundDirectory) {
     let mut out = Vec::new();
     directory.prepare(Vec::new(), &mut out);
     run(&mut directory, disk, out);
-    (directory, found)
+    (directory, *found)
 }
 
 fn stop(mut bench: Bench) -> Disk {

@@ -16,7 +16,7 @@ fn cluster(brokers: &str, topics: &str) -> Cluster {
     let brokers = (1..).zip(brokers.split(' ')).map(|(id, text)| Broker {
         is_down: text.contains('-'),
         directories: text.split('/').skip(1).map(directory).collect(),
-        rack: Some(text[..1].into()).filter(|_| !text.starts_with('?')),
+        rack: (!text.starts_with('?')).then(|| text[..1].into()),
         ..broker(id, "")
     });
     let partition = |text: &str| {

@@ -101,7 +101,7 @@ fn assigned(response: &Response) -> Option<Vec<Task>> {
 #[track_caller]
 fn summary(response: &Response) -> String {
     assert_eq!(response.error_code, NONE, "{response:?}");
-    let letter = |it: &Task| [b'0', b'a'][it.role as usize] + it.partition as u8;
+    let letter = |it: &Task| b"0a"[it.role as usize] + it.partition as u8;
     let tasks = assigned(response).map(|it| Vec::from_iter(it.iter().map(letter)));
     let tasks = tasks.map(|it| format!(" [{}]", String::from_utf8(it).unwrap()));
     let statuses = response.status.iter().flatten().map(|it| format!(" !{}", it.status_code));
