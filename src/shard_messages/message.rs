@@ -316,7 +316,7 @@ pub struct LogDirectory {
     pub summaries: Arc<SortedMap<TopicPartition, Bytes>>,
     /// Its future logs.
     pub futures: Vec<FoundFuture>,
-    /// Whether it has checkpoint files. Without them, nothing tells which logs it has had.
+    /// Whether it has checkpoint files. Without them, its earlier logs are unknown.
     pub has_checkpoints: bool,
     /// The recovery points of logs that a checkpoint lists, and that are missing.
     pub missing: Map<TopicPartition, Offset>,

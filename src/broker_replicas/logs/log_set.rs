@@ -185,7 +185,7 @@ impl LogSet {
         token
     }
 
-    /// Creates the log ahead of those that nobody waits for, unless it exists.
+    /// Creates the log ahead of those that no request waits for, unless it exists.
     #[cold]
     pub(crate) fn hasten(&mut self, token: Token) {
         if self[token].is_unused() {

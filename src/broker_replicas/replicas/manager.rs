@@ -12,7 +12,6 @@ mod tier_logs;
 mod verification;
 mod wake_ups;
 
-use std::borrow::Borrow;
 use std::sync::Arc;
 
 use base::{Instant, Offset, Random, Token, TopicId, Uuid};
@@ -384,7 +383,8 @@ impl ReplicaManager {
         mut params: FetchParams,
         mut lookups: Lookups,
     ) {
-        let (parts, is_follower) = (params.partitions.iter(), params.mode.follower.is_some());
+        let (parts, is_follower) =
+            (params.partitions.iter().copied(), params.mode.follower.is_some());
         let moved = self.diversion.blocks_fetch(from.shard, parts.clone().map(|part| part.key));
         if let Some(on) =
             moved.or_else(|| self.await_logs(awaited_by_fetch(self.logs(), parts, is_follower)))
@@ -551,7 +551,7 @@ impl ReplicaManager {
 /// its partitions, and producers wait for it, so it gets an error for a log that is truncating.
 fn awaited_by_fetch(
     logs: &LogSet,
-    parts: impl Iterator<Item = impl Borrow<FetchPartition>>,
+    parts: impl Iterator<Item = FetchPartition>,
     is_follower: bool,
 ) -> Vec<PartitionKey> {
     if !logs.is_any_loading() {
@@ -562,7 +562,7 @@ fn awaited_by_fetch(
             log.is_loading() && !needs_no_files(log, part) && !(is_follower && log.is_truncating())
         })
     };
-    parts.filter(|part| must_wait(part.borrow())).map(|part| part.borrow().key).collect()
+    parts.filter(must_wait).map(|part| part.key).collect()
 }
 
 /// Log updates.

@@ -333,7 +333,7 @@ mod tests {
                 _ => ("t", TOPIC),
             };
             let (topic_id, is_provisional) =
-                (Some(id).filter(|_| kind != 'n'), matches!(kind, 'm' | 'n'));
+                ((kind != 'n').then_some(id), matches!(kind, 'm' | 'n'));
             let log = FoundLog { topic_id, is_provisional, ..FoundLog::default() };
             if matches!(kind, 't' | 'm' | 'n' | 's' | 'o') {
                 found.logs.insert(name(topic), log);

@@ -43,7 +43,7 @@ impl Router {
         self.report_damage_when_opened(cx);
     }
 
-    /// The first report also tells the quorum shard that this shard's logs are open. The broker
+    /// The first report also shows the quorum shard that this shard's logs are open. The broker
     /// asks to be unfenced only after the reports of all shards.
     pub(super) fn report_damage_when_opened(&mut self, cx: &mut Context<'_>) {
         if !self.replicas.logs().is_recovering()

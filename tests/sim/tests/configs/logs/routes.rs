@@ -120,7 +120,6 @@ impl Setting {
 struct Case(String);
 
 impl Drop for Case {
-    #[expect(clippy::print_stderr, reason = "the test harness shows it with the failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("the failed case is {}", self.0);
