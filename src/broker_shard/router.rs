@@ -149,6 +149,7 @@ impl Router {
             Event::Listening { token, result } => {
                 self.acceptor.on_listening(cx, token, result);
                 self.advance_registration(cx);
+                self.advance_start(cx);
             }
             Event::Resolved { token, result } => self.acceptor.on_resolved(cx, token, result),
             Event::Accepted { token, socket, peer } => {

@@ -20,6 +20,8 @@ pub enum ConnectionNotice {
     ListenerAdded(u16, Arc<str>, Option<Arc<sasl::ListenerSasl>>),
     /// To the primary shard: the sender can serve connections of the new listener.
     ListenerKnown(u16),
+    /// To the primary shard: the sender has opened the logs that it started with.
+    LogsOpened,
     /// From the primary shard: close the connections of this listener.
     ListenerRemoved(u16),
 }

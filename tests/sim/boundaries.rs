@@ -34,8 +34,8 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(30);
 const STARTUP_CHANGES: u64 = 40;
 /// A few rounds fill a journal of this size.
 const JOURNAL_BYTES: u32 = 24 << 10;
-/// The time to remove deleted files after the second start.
-const CLEANUP_TIME: Duration = Duration::from_millis(600);
+/// The time to remove deleted files after the second start. Deleted logs are checked once a second.
+const CLEANUP_TIME: Duration = Duration::from_millis(1_600);
 
 /// The activity that a crash interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

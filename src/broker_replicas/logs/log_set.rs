@@ -43,8 +43,8 @@ pub struct NewLog {
     pub path: PathBuf,
     pub config: Arc<PartitionConfig>,
     pub stored: StoredLog,
-    /// Whether an absent log is known never to have existed, so that no record is lost with it.
-    pub is_new: bool,
+    /// For a log that is absent at startup: whether it may have existed before.
+    pub is_lost: Option<bool>,
     /// See [`Log::use_summary`].
     pub summary: Option<Bytes>,
 }
@@ -147,7 +147,7 @@ impl LogSet {
 
     /// Starts to open or create the current log of a partition.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
-        let NewLog { key, name, directory, path, config, stored, is_new, summary } = new;
+        let NewLog { key, name, directory, path, config, stored, is_lost, summary } = new;
         // Coordinators need their logs without asking for them.
         let is_awaited = is_internal(&name.topic);
         let params = LogParams {
@@ -173,8 +173,8 @@ impl LogSet {
             StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),
             StoredLog::Offline => {}
         }
-        if is_new {
-            self[token].set_intact();
+        if let Some(is_lost) = is_lost {
+            self[token].set_absent_at_startup(is_lost);
         }
         if is_awaited {
             self.hasten(token);

@@ -79,6 +79,7 @@ pub struct ManagedLog {
     integrity: Integrity,
     /// Whether something waits for the log to be created.
     is_awaited: bool,
+    replaces_lost_log: bool,
     /// The highest offset that the checkpoints found at startup may still hold for this log. After
     /// a clean shutdown that is its end.
     stale_checkpoint: Offset,
@@ -159,6 +160,7 @@ impl ManagedLog {
             is_current: false,
             is_paused: false,
             is_awaited: false,
+            replaces_lost_log: false,
             truncation: None,
             lost_end: None,
             unconfirmed_end: Offset(0),
@@ -314,9 +316,15 @@ impl ManagedLog {
         self.integrity
     }
 
-    /// For a log that has never existed. Any other that has to be created counts as lost.
-    pub(super) fn set_intact(&mut self) {
-        self.integrity = Integrity::Intact;
+    /// A log that has never existed is intact. Any other that has to be created counts as lost.
+    pub(super) fn set_absent_at_startup(&mut self, is_lost: bool) {
+        self.replaces_lost_log = is_lost;
+        self.integrity = if is_lost { Integrity::Lost } else { Integrity::Intact };
+    }
+
+    /// Whether it replaces a log that was lost, and has not been in sync since.
+    pub(super) fn replaces_lost_log(&self) -> bool {
+        self.replaces_lost_log
     }
 
     /// Lets the recovery that has just begun keep the batches that it truncates from a damaged log.
@@ -427,7 +435,7 @@ impl ManagedLog {
     }
 
     pub(crate) fn forget_lost_end(&mut self) {
-        self.lost_end = None;
+        (self.lost_end, self.replaces_lost_log) = (None, false);
     }
 
     #[inline]

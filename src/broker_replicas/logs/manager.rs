@@ -490,6 +490,8 @@ impl LogManager {
         // Its target may have closed its logs before this one arrived.
         all.extend(self.departing.iter().map(|log| log.directory));
         let unclosed = self.logs.iter().filter(|(token, log)| match log.state() {
+            // The marker would vouch for an empty log, which could then be elected.
+            _ if log.replaces_lost_log() && log.is_current => true,
             // A recovery can finish during the shutdown, which does not wait for it.
             LogState::Open | LogState::Closing => true,
             // Until it is renamed, a deleted log may be opened by the next start.

@@ -283,7 +283,7 @@ impl Step<'_, '_> {
         {
             tracing::warn!(
                 partition = %log.partition(), %from, %to,
-                "no live replica has the first records; consumers from the earliest offset skip them"
+                "no live replica has the first records; new consumers skip them"
             );
         }
     }

@@ -31,6 +31,9 @@ pub struct Acceptor {
     /// The connection count of each data shard.
     loads: Vec<u32>,
     next_to_evict: ShardId,
+    has_opened_logs: bool,
+    /// On the primary shard: how many shards have opened their logs.
+    opened_shards: u16,
 }
 
 impl Acceptor {
@@ -42,6 +45,8 @@ impl Acceptor {
             gate: ConnectionGate::default(),
             loads: vec![0; usize::from(setup.data_shards)],
             next_to_evict: Setup::PRIMARY,
+            has_opened_logs: false,
+            opened_shards: 0,
         }
     }
 
@@ -60,9 +65,25 @@ impl Acceptor {
         self.config.as_ref().and_then(|_| self.listeners.take_endpoints(setup))
     }
 
-    /// Binds the listeners. Returns whether all those of the file are bound.
-    pub fn listen(&mut self, cx: &mut Context<'_>) -> bool {
-        self.listeners.listen(cx)
+    /// Notifies the primary shard, once, that this shard's logs are open.
+    pub fn report_logs_opened(&mut self, cx: &mut Context<'_>) {
+        if !std::mem::replace(&mut self.has_opened_logs, true) {
+            let notice = Request::Connections(ConnectionNotice::LogsOpened);
+            cx.request(Setup::PRIMARY, Token::NONE, notice);
+        }
+    }
+
+    /// Takes a shard's notice, and binds the listeners after the last.
+    pub fn on_logs_opened(&mut self, cx: &mut Context<'_>) {
+        self.opened_shards += 1;
+        if self.opened_shards == cx.setup.data_shards {
+            self.listeners.listen(cx);
+        }
+    }
+
+    /// Whether all listeners of the file are bound, if this is the primary shard.
+    pub fn is_listening(&self, setup: &Setup) -> bool {
+        !setup.is_primary() || self.listeners.are_bound(setup)
     }
 
     /// Applies changes of the listeners and the connection limits.
@@ -240,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_port_is_registered_first_and_bound_on_request() {
+    fn a_configured_port_is_registered_first_and_bound_once_all_logs_are_open() {
         let mut fixture = Fixture::new("");
         let mut listeners = fixture.setup.listeners.to_vec();
         listeners[0].advertised_port = Some(4711);
@@ -253,10 +274,13 @@ mod tests {
         let mut acceptor = Acceptor::new(&fixture.setup);
         acceptor.start(&mut fixture.cx());
         assert_eq!(acceptor.take_endpoints(&fixture.setup).expect("it is known")[0].port, 4711);
-        assert_eq!(binds(&fixture), 0);
-        assert!(!acceptor.listen(&mut fixture.cx()));
+        for _ in 0..fixture.setup.data_shards {
+            assert_eq!(binds(&fixture), 0);
+            acceptor.on_logs_opened(&mut fixture.cx());
+        }
+        assert!(!acceptor.is_listening(&fixture.setup));
         acceptor.on_listening(&mut fixture.cx(), LISTENER, Ok(([127, 0, 0, 1], 4711).into()));
-        assert!(acceptor.listen(&mut fixture.cx()));
+        assert!(acceptor.is_listening(&fixture.setup));
         assert_eq!(binds(&fixture), 1);
     }
 

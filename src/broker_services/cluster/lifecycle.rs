@@ -3,7 +3,7 @@
 //! | Stage | Activity | Ends when |
 //! |---|---|---|
 //! | `Loading` | the metadata log is read, then the log directories | stray logs are renamed |
-//! | `Registering` | logs open | the broker is unfenced, and its listeners are bound |
+//! | `Registering` | logs open, and then listeners | the controller has unfenced the broker |
 //! | `Running` | | the controller has approved the shutdown |
 //! | `ClosingLogs` | every log is synced and trimmed | every log has closed or failed |
 //! | `Checkpointing` | the final checkpoints are written | they are durable |
@@ -18,8 +18,6 @@ use broker_replicas::setup::Setup;
 use io_api::Effect;
 use shard_messages::{Endpoint, QuorumRequest, Request};
 use telemetry::BrokerState;
-
-use crate::log_dirs::LogDirs;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
@@ -85,14 +83,18 @@ impl Lifecycle {
         self.damage_request = Some(from);
     }
 
-    /// The waiting request, unless the shard has yet to begin opening its logs.
     pub fn take_damage_request(&mut self) -> Option<Requester> {
-        self.damage_request.take_if(|_| self.stage != Stage::Loading)
+        self.damage_request.take()
     }
 
     /// Registers the broker, which stays fenced until its logs are open.
-    pub fn register(&self, cx: &mut Context<'_>, endpoints: Vec<Endpoint>, dirs: &LogDirs) {
-        let (previous_epoch, directories) = (dirs.previous_broker_epoch(), dirs.online_ids());
+    pub fn register(
+        &self,
+        cx: &mut Context<'_>,
+        endpoints: Vec<Endpoint>,
+        previous_epoch: i64,
+        directories: Vec<Uuid>,
+    ) {
         cx.request_quorum(QuorumRequest::BrokerReady { endpoints, previous_epoch, directories });
     }
 
@@ -120,8 +122,14 @@ impl Lifecycle {
     }
 
     /// Updates what heartbeats report about the log directories.
-    pub fn report_directories(&mut self, cx: &mut Context<'_>, dirs: &LogDirs, wants_fence: bool) {
-        let current = (dirs.offline_ids(), dirs.cordoned_ids(), wants_fence);
+    pub fn report_directories(
+        &mut self,
+        cx: &mut Context<'_>,
+        failed: Vec<Uuid>,
+        cordoned: Vec<Uuid>,
+        wants_fence: bool,
+    ) {
+        let current = (failed, cordoned, wants_fence);
         if cx.setup.is_primary() && current != self.reported_directories {
             self.reported_directories = current.clone();
             let (failed, cordoned, _) = current;

@@ -40,7 +40,7 @@ pub(super) struct Listeners {
     numbers: std::ops::Range<u16>,
     /// Listeners whose address was in use.
     retries: Timers<u16>,
-    /// Until the broker can serve, its ports stay closed so that clients turn to other brokers.
+    /// Until the logs are open, the ports stay closed so that clients turn to other brokers.
     /// Only a port that the kernel chooses has to be bound before the registration.
     may_bind: bool,
     is_registered: bool,
@@ -162,12 +162,15 @@ impl Listeners {
         });
     }
 
-    /// Binds the listeners. Returns whether all those of the file are bound.
-    pub(super) fn listen(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Binds the listeners, unless that has begun.
+    pub(super) fn listen(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.may_bind, true) {
             Vec::from_iter(self.slots.keys().copied()).into_iter().for_each(|it| self.bind(cx, it));
         }
-        self.of_file(cx.setup).all(|(_, slot)| slot.bound_port.is_some())
+    }
+
+    pub(super) fn are_bound(&self, setup: &Setup) -> bool {
+        self.of_file(setup).all(|(_, slot)| slot.bound_port.is_some())
     }
 
     /// Takes the result of a bind.

@@ -82,20 +82,20 @@ impl LogDirs {
         self.indexes().filter(|index| self.is_offline(*index))
     }
 
-    pub(crate) fn offline_ids(&self) -> Vec<Uuid> {
+    pub fn offline_ids(&self) -> Vec<Uuid> {
         self.offline().map(|index| self.id(index)).collect()
     }
 
-    pub(crate) fn online_ids(&self) -> Vec<Uuid> {
+    pub fn online_ids(&self) -> Vec<Uuid> {
         self.online().map(|index| self.id(index)).collect()
     }
 
-    pub(crate) fn cordoned_ids(&self) -> Vec<Uuid> {
+    pub fn cordoned_ids(&self) -> Vec<Uuid> {
         self.cordoned.iter().map(|index| self.id(*index)).collect()
     }
 
     /// The broker epoch of the last shutdown if that was clean in every directory, otherwise -1.
-    pub(crate) fn previous_broker_epoch(&self) -> i64 {
+    pub fn previous_broker_epoch(&self) -> i64 {
         self.found.iter().map(|directory| directory.clean_shutdown).min().flatten().unwrap_or(-1)
     }
 
@@ -130,14 +130,12 @@ impl LogDirs {
         }
     }
 
-    /// Whether a log that was not found at startup provably never existed: the directory that it
-    /// is `assigned` to is still there, with checkpoints, and none lists the log.
+    /// Whether a log that was not found provably never existed: its `assigned` directory is still
+    /// there, and no checkpoint lists it. It is valid only until the logs are opened.
     pub fn never_had(&self, name: &TopicPartition, assigned: Option<Uuid>) -> bool {
         let is_unlisted = |it: &LogDirectory| it.has_checkpoints && !it.missing.contains_key(name);
         let is_present = |id| id == metadata::DIRECTORY_UNASSIGNED || self.index_of(id).is_some();
-        !self.has_opened_logs
-            && assigned.is_some_and(is_present)
-            && self.found.iter().all(is_unlisted)
+        assigned.is_some_and(is_present) && self.found.iter().all(is_unlisted)
     }
 
     /// The directory for a new log: the one `placed` by the quorum shard if it is still usable,
@@ -281,8 +279,6 @@ mod tests {
                 [first, LogDirectory { has_checkpoints, missing, ..Default::default() }].into(),
             );
             assert_eq!(dirs.never_had(&name(0), Some(assigned)), expected);
-            dirs.on_logs_opened();
-            assert!(!dirs.never_had(&name(0), Some(assigned)), "the listing is gone");
         }
     }
 

@@ -34,7 +34,9 @@ pub(super) fn apply<S: Default>(
         ConnectionNotice::ListenerRemoved(number) => {
             server.remove_listener(now, number, cx.effects)
         }
-        ConnectionNotice::Changed(_) | ConnectionNotice::ListenerKnown(_) => {
+        ConnectionNotice::Changed(_)
+        | ConnectionNotice::ListenerKnown(_)
+        | ConnectionNotice::LogsOpened => {
             unreachable!("this notice is for the acceptor")
         }
     }

@@ -184,7 +184,8 @@ impl Router {
                 |directories| self.replicas.log_manager().logs_per_directory(directories);
             (self.log_dirs.choose(placed, log_counts), StoredLog::Absent)
         });
-        let is_new = stored == StoredLog::Absent && self.log_dirs.never_had(&name, assigned);
+        let is_lost = (stored == StoredLog::Absent && !self.log_dirs.has_opened_logs())
+            .then(|| !self.log_dirs.never_had(&name, assigned));
         self.log_dirs.clear_preference(&name);
         self.fetcher.set_leader(key, state.leader);
         let future = self.log_dirs.future_log(&name);
@@ -193,7 +194,7 @@ impl Router {
             self.assignments.assign_if_unassigned(cx, key, directory);
         }
         let summary = self.log_dirs.summary(directory, &name);
-        let log = NewLog { key, name, directory, path, config, stored, is_new, summary };
+        let log = NewLog { key, name, directory, path, config, stored, is_lost, summary };
         self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {
             let is_assigned = assigned == Some(future.directory_id);

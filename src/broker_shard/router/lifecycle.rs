@@ -40,25 +40,30 @@ impl Router {
     /// A log may have opened, failed or run out of space.
     pub(super) fn on_opening_ended(&mut self, cx: &mut Context<'_>) {
         self.advance_deletions(cx);
-        self.report_damage_when_opened(cx);
+        self.advance_start(cx);
     }
 
-    /// The first report also shows the quorum shard that this shard's logs are open. The broker
-    /// asks to be unfenced only after the reports of all shards.
-    pub(super) fn report_damage_when_opened(&mut self, cx: &mut Context<'_>) {
-        if !self.replicas.logs().is_recovering()
+    /// The listeners are bound once all shards have opened their logs. The broker asks to be
+    /// unfenced only after each shard's first damage report, so that waits for both.
+    pub(super) fn advance_start(&mut self, cx: &mut Context<'_>) {
+        if self.lifecycle.is_loading() || self.replicas.logs().is_recovering() {
+            return;
+        }
+        self.acceptor.report_logs_opened(cx);
+        if self.acceptor.is_listening(cx.setup)
             && let Some(requester) = self.lifecycle.take_damage_request()
         {
             self.replicas.handle_request(cx, requester, Request::Damage);
         }
     }
 
-    /// Registers, listens once the broker is unfenced, and then serves, as far as each is due.
+    /// Registers once the ports are known, and serves once the broker is unfenced.
     pub(super) fn advance_registration(&mut self, cx: &mut Context<'_>) {
         if let Some(endpoints) = self.acceptor.take_endpoints(cx.setup) {
-            self.lifecycle.register(cx, endpoints, &self.log_dirs);
+            let dirs = &self.log_dirs;
+            self.lifecycle.register(cx, endpoints, dirs.previous_broker_epoch(), dirs.online_ids());
         }
-        if self.lifecycle.may_run(cx) && self.acceptor.listen(cx) {
+        if self.lifecycle.may_run(cx) {
             self.lifecycle.run(cx.setup);
             self.acceptor.open(cx);
         }

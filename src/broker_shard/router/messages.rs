@@ -207,7 +207,7 @@ impl Router {
             }
             Request::Damage => {
                 self.lifecycle.on_damage_request(requester);
-                self.report_damage_when_opened(cx);
+                self.advance_start(cx);
             }
             Request::Health(check) => self.check_health(cx, requester, &check),
             Request::CloseLogs => self.close_logs(cx),
@@ -219,6 +219,10 @@ impl Router {
     fn on_connection_notice(&mut self, cx: &mut Context<'_>, notice: ConnectionNotice) {
         match notice {
             ConnectionNotice::Changed(change) => self.acceptor.on_change(cx, change),
+            ConnectionNotice::LogsOpened => {
+                self.acceptor.on_logs_opened(cx);
+                self.advance_start(cx);
+            }
             ConnectionNotice::ListenerKnown(listener) => {
                 self.acceptor.on_listener_known(cx, listener);
             }

@@ -113,7 +113,8 @@ impl Router {
     }
 
     pub(super) fn report_directories(&mut self, cx: &mut Context<'_>) {
-        self.lifecycle.report_directories(cx, &self.log_dirs, self.log_dir_manager.wants_fence());
+        let (failed, cordoned) = (self.log_dirs.offline_ids(), self.log_dirs.cordoned_ids());
+        self.lifecycle.report_directories(cx, failed, cordoned, self.log_dir_manager.wants_fence());
     }
 
     pub(super) fn advance_deletions(&mut self, cx: &mut Context<'_>) {

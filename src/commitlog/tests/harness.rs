@@ -99,9 +99,7 @@ impl Disk {
             FileEffect::MakeDirectory { token, .. } => {
                 ("make directory", token, FileOutcome::Done(Ok(())))
             }
-            FileEffect::SetModified { token, .. } => {
-                ("set modified", token, FileOutcome::Done(Ok(())))
-            }
+            FileEffect::SetModified { token, .. } => ("touch", token, FileOutcome::Done(Ok(()))),
             FileEffect::List { token, directory } => {
                 ("list", token, FileOutcome::Listed(Ok(self.list(&directory))))
             }

@@ -63,9 +63,9 @@ pub(crate) fn began_anew(raft: &Raft, other: NodeId, log_dir: &Path) -> String {
     let log_dir = log_dir.display();
     format!(
         "The metadata has two histories: this node's began without node {other}, which has \
-         earlier metadata of this cluster. To return to that, remove meta.properties and \
+         other metadata of this cluster. If that has your topics, remove meta.properties and \
          __cluster_metadata-0 from {log_dir}, and format this node with {options}. Do so on every \
-         node with this message, and start node {other} before them. To give up the earlier \
+         node with this message, and start node {other} before them. To keep this node's \
          metadata instead, do that on node {other} only, and remove \
          __cluster_metadata-0/{} from {log_dir}",
         super::store::CONFLICT_FILE

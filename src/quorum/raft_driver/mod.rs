@@ -440,6 +440,10 @@ impl RaftDriver {
                 self.is_log_paused = true;
                 self.store.truncate(now, offset, effects);
             }
+            // This history has no claim on a voter that has never been part of it.
+            Output::Send { to: Peer::Node(voter), request, .. }
+                if matches!(request.body, raft::RequestBody::Conflict { .. })
+                    && self.has_begun_without(voter) => {}
             Output::Send { to, id, request } => return Some(RaftEvent::Send { to, id, request }),
             Output::Reply { id, reply } => {
                 self.inbound.on_reply(id, reply, &mut self.store, effects)

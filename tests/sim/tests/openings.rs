@@ -48,7 +48,10 @@ fn an_unclean_election_waits_for_a_broker_that_recovers_the_longer_log() {
     cluster.run_ms(15_000);
     let slow = DirectoryFault::SlowReads(Delay::us(30_000_000, 0));
     cluster.world().set_directory_fault(0, Path::new("/data/t-0"), Some(slow));
+    let epoch = |it: &Cluster| it.image().broker(NodeId(1)).map(|it| it.epoch);
+    let before = epoch(&cluster);
     cluster.start(0);
+    cluster.wait_until("it has registered again", |it| epoch(it) > before);
     cluster.run_ms(3_000);
     cluster.start(1);
     cluster.run_ms(20_000);
@@ -57,6 +60,27 @@ fn an_unclean_election_waits_for_a_broker_that_recovers_the_longer_log() {
     cluster.world().set_directory_fault(0, Path::new("/data/t-0"), None);
     cluster.wait_until("there is a leader", |it| it.partition("t", 0).leader != NodeId::NONE);
     assert_eq!(cluster.leader("t", 0), 0);
+}
+
+#[test]
+fn a_lost_log_stays_lost_if_its_broker_stops_right_after_its_start() {
+    let mut cluster = Cluster::with_brokers(2, &[]);
+    cluster.create_topic("t", &[0, 1], &[]);
+    cluster.write("t", ("key", Some(b"on both brokers")));
+    cluster.stop(1);
+    cluster.stop(0);
+    cluster.world().disk(0).uninstall(Path::new("/data/t-0"));
+    // The log is not created in time for the broker to report its loss.
+    let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(2_000_000, 0));
+    cluster.world().set_directory_fault(0, Path::new("/data/t-0"), Some(slow));
+    cluster.start(0);
+    cluster.run_ms(1_000);
+    cluster.stop(0);
+    cluster.start(0);
+    cluster.run_ms(5_000);
+    cluster.start(1);
+    cluster.wait_until("there is a leader", |it| it.partition("t", 0).leader != NodeId::NONE);
+    assert_eq!(cluster.leader("t", 0), 1);
 }
 
 #[test]

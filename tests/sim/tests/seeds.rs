@@ -63,7 +63,7 @@ fn driver_bugs_are_detected() {
 fn driver_bugs_are_detected_in_clusters() {
     for (planted, rule) in [
         (PlantedFault::SkipSync, "quorum-state cannot be read"),
-        (PlantedFault::SendBeforeWrite, "overload changed"),
+        (PlantedFault::SendBeforeWrite, "and now has"),
         (PlantedFault::DropMeshMessage, "resources leaked"),
         (PlantedFault::SkipTruncation, "replicas differ"),
     ] {
