@@ -6,14 +6,12 @@ use ::metadata::{Image, Topic};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::wire::Structure;
-use base::{NodeId, PartitionIndex, SortedSet};
-use broker_replicas::context::Context;
+use base::{PartitionIndex, SortedSet};
 use broker_replicas::topics;
 use broker_shard::handlers::exchange::Exchange;
 use bytes::Bytes;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use protocol::{ErrorCode, Str};
-use shard_messages::PartitionKey;
 
 use super::{mark_unreachable, row};
 use crate::listing::Slice;
@@ -63,10 +61,10 @@ impl Topics {
         }
     }
 
-    pub(super) fn describe_all(mut self, exchange: &Exchange<'_>) -> Vec<MetadataResponseTopic> {
-        let (access, mut all) = (exchange.access(), Vec::new());
+    pub(super) fn describe_all(mut self, access: Access<'_>) -> Vec<MetadataResponseTopic> {
+        let mut all = Vec::new();
         while let Some(entry) = self.next_entry(access) {
-            all.extend(self.describe(&exchange.cx, access, entry));
+            all.extend(self.describe(access, entry));
         }
         all
     }
@@ -77,7 +75,7 @@ impl Topics {
         let mut is_complete = false;
         while slice.rows_left > 0 && !is_complete {
             if let Some(unfinished) = self.unfinished.take() {
-                self.unfinished = self.resume(&exchange.cx, unfinished, slice, &mut codes);
+                self.unfinished = self.resume(unfinished, slice, &mut codes);
                 continue;
             }
             slice.rows_left -= 1;
@@ -91,7 +89,7 @@ impl Topics {
                     self.unfinished = Some(Unfinished { topic, next, partitions_left, tail });
                 }
                 Some(entry) => {
-                    let Some(topic) = self.describe(&exchange.cx, access, entry) else { continue };
+                    let Some(topic) = self.describe(access, entry) else { continue };
                     codes.push(topic.error_code);
                     codes.extend(topic.partitions.iter().map(|it| it.error_code));
                     slice.rows_left -= topic.partitions.len();
@@ -106,13 +104,12 @@ impl Topics {
     /// Returns the topic unless this slice has finished it.
     fn resume(
         &self,
-        cx: &Context<'_>,
         mut rest: Unfinished,
         slice: &mut Slice,
         codes: &mut Vec<ErrorCode>,
     ) -> Option<Unfinished> {
         let count = rest.partitions_left.min(slice.rows_left);
-        for partition in self.partitions(cx, &rest.topic, rest.next, count) {
+        for partition in self.partitions(&rest.topic, rest.next, count) {
             partition.write_fields(&mut slice.writer, self.version);
             codes.push(partition.error_code);
             rest.next = PartitionIndex(partition.partition_index.saturating_add(1));
@@ -138,15 +135,10 @@ impl Topics {
         Some(topic.map_or(Entry::Hidden, Entry::Found))
     }
 
-    fn describe(
-        &self,
-        cx: &Context<'_>,
-        access: Access<'_>,
-        entry: Entry,
-    ) -> Option<MetadataResponseTopic> {
+    fn describe(&self, access: Access<'_>, entry: Entry) -> Option<MetadataResponseTopic> {
         let topic = match entry {
             Entry::Found(topic) => MetadataResponseTopic {
-                partitions: self.partitions(cx, &topic, PartitionIndex(0), topic.partitions.len()),
+                partitions: self.partitions(&topic, PartitionIndex(0), topic.partitions.len()),
                 ..without_partitions(&topic)
             },
             Entry::Failed(topic) => topic,
@@ -157,20 +149,13 @@ impl Topics {
 
     fn partitions(
         &self,
-        cx: &Context<'_>,
         topic: &Topic,
         first: PartitionIndex,
         count: usize,
     ) -> Vec<MetadataResponsePartition> {
-        let (mut rows, mut is_placed) = (Vec::with_capacity(count), None);
+        let mut rows = Vec::with_capacity(count);
         for (index, partition) in topic.partitions.range_from(&first).take(count) {
             let row = rows.push_mut(row(&self.image, *index, partition));
-            // This broker cannot serve a topic until it has deleted an earlier one of that name.
-            let key = PartitionKey { topic: topic.id, partition: *index };
-            let has_owner = || cx.view.is_some_and(|it| it.placement.owner(key).is_some());
-            if partition.leader == cx.setup.node && !*is_placed.get_or_insert_with(has_owner) {
-                (row.error_code, row.leader_id) = (ErrorCode::LEADER_NOT_AVAILABLE, NodeId::NONE.0);
-            }
             mark_unreachable(row, &self.reachable, self.version);
         }
         rows

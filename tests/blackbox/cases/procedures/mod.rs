@@ -24,8 +24,13 @@ const POWER_LOSSES: &[&str] = &[
 ];
 
 /// The sections that only explain messages or behaviour, or introduce others.
-const OTHER_HEADINGS: [&str; 4] =
-    ["Startup errors", "Log recovery", "While a replica is damaged", "Procedures"];
+const OTHER_HEADINGS: [&str; 5] = [
+    "Startup errors",
+    "Log recovery",
+    "Missing segments",
+    "While a replica is damaged",
+    "Procedures",
+];
 
 /// The page's headings, each with the tests that follow its instructions.
 const PROCEDURES: &[(&str, &[&str])] = &[
