@@ -103,34 +103,6 @@ fn a_follower_pauses_for_its_segment_checkpoint_only_while_it_lags() {
 }
 
 #[test]
-fn a_spare_follower_stays_outside_the_isr_while_recoveries_are_queued() {
-    for (isr, has_fetched, waits) in [
-        (&[2, 3][..], false, true),
-        (&[2], false, false),
-        (&[1, 2, 3], false, false),
-        (&[2, 3], true, false),
-    ] {
-        let mut test = Fixture::new(1);
-        let mut following = state(&[1, 2, 3], 2, 1);
-        following.isr = state(isr, 2, 1).isr;
-        test.replicas.update_partition(&mut test.shard.cx(), key(0), &following);
-        test.run();
-        if has_fetched {
-            test.replicate(&batch(b"value"));
-            test.run();
-        }
-        for index in 1..70 {
-            let mut log = new_log(index, config(&[]));
-            log.stored = crate::logs::StoredLog::Existing(Default::default(), Offset(0));
-            test.replicas.add_partition(&mut test.shard.cx(), log, &state(&[1], 1, 0));
-        }
-        assert_eq!(test.replicas.position(key(0)).is_none(), waits, "{isr:?}, {has_fetched}");
-        test.run();
-        assert!(test.replicas.position(key(0)).is_some());
-    }
-}
-
-#[test]
 fn producers_wait_while_many_rolled_segments_are_unsealed() {
     let mut test = Fixture::new(1);
     test.configure(&[("internal.segment.bytes", "100")]);

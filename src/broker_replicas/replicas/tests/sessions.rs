@@ -225,7 +225,8 @@ fn a_request_that_waits_for_a_log_gets_exactly_one_reply() {
     for end in [None, Some(Request::Expire), Some(Request::CloseSession(SESSION))] {
         let (mut test, succeeds) = (Fixture::new(0), end.is_none());
         test.add("t", 0);
-        test.follow_with([(0, 0)], |fetch| fetch.mode.follower = None);
+        // A fetch from offset 0 would need no log.
+        test.follow_with([(0, 1)], |fetch| fetch.mode.follower = None);
         assert_eq!(test.replicas.parked_requests(), 1);
         end.into_iter().for_each(|request| test.request(1, request));
         test.set_time(100);
@@ -272,7 +273,7 @@ fn a_log_that_is_opening_does_not_delay_a_followers_other_partitions() {
     test.follow([(1, 0)]);
     let Some((_, Reply::Session(Some(report)))) = test.shard.reply() else { panic!("no reply") };
     let errors = Vec::from_iter(report.partitions.iter().map(|(slot, it)| (slot.id, it.error)));
-    assert_eq!(errors, [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER)]);
+    assert_eq!(errors, [], "the log is known to be empty");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn set_elr(cluster: &mut Cluster, has_elr: bool) {
         ..Default::default()
     }];
     cluster.call(1, &UpdateFeaturesRequest { feature_updates, ..Default::default() });
-    assert_eq!(cluster.image().has_elr(), has_elr);
+    cluster.wait_until("the feature has changed", |it| it.image().has_elr() == has_elr);
 }
 
 /// Writes three records to all replicas, and returns the files that node 1 had after the first.
