@@ -11,15 +11,13 @@ use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
-use broker_shard::handlers::exchange::{Continuation, Exchange};
+use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::{DecodeError, ErrorCode, MetadataRequest, MetadataResponse, RequestFrame, Str};
-use shard_messages::PartitionKey;
-use shard_messages::typed::NoRequest;
 
 use self::topics::{Entry, Remaining, Topics};
 use crate::listing;
@@ -34,8 +32,6 @@ const TOPIC_IDS_FIRST_VERSION: i16 = 12;
 const ROWS_PER_ELEMENT: usize = 4;
 /// How long a topic that a policy has refused is not requested again.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
-/// How long a response waits for this broker to delete a topic's predecessor of the same name.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) const API: Api = Api {
     audit: Audit::Exempt,
@@ -53,50 +49,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         exchange.fail(frame, ErrorCode::INVALID_REQUEST, None);
         return Ok(());
     }
-    if names_unplaced_topic(exchange, &request) {
-        exchange.set_timer(exchange.cx.now.mono + PLACEMENT_TIMEOUT);
-        exchange.await_metadata();
-        exchange.wait(Box::new(AwaitingPlacement(frame.clone(), request)));
-    } else {
-        respond(exchange, frame, &request);
-    }
-    Ok(())
-}
-
-/// A request for a recreated topic. Its client would write at once, and be refused.
-struct AwaitingPlacement(RequestFrame, MetadataRequest);
-
-impl Continuation for AwaitingPlacement {
-    type Request = NoRequest;
-
-    fn on_metadata(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if !names_unplaced_topic(exchange, &self.1) {
-            return respond(exchange, &self.0, &self.1);
-        }
-        exchange.await_metadata();
-        exchange.wait(self);
-    }
-
-    fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        respond(exchange, &self.0, &self.1);
-    }
-}
-
-/// Whether a requested topic has replicas on this broker, and no shard owns them yet.
-fn names_unplaced_topic(exchange: &Exchange<'_>, request: &MetadataRequest) -> bool {
-    let (Some(view), node) = (exchange.cx.view, exchange.cx.setup.node) else { return false };
-    let names = request.topics.iter().flatten().filter_map(|it| it.name.as_ref());
-    let mut seen = SortedSet::new();
-    let topics = names.filter_map(|name| view.image.topic_by_name(name));
-    topics.filter(|topic| seen.insert(topic.id)).any(|topic| {
-        let local = topic.partitions.iter().find(|(_, it)| it.has_replica(node));
-        local.is_some_and(|(&partition, _)| {
-            view.placement.owner(PartitionKey { topic: topic.id, partition }).is_none()
-        })
-    })
-}
-
-fn respond(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &MetadataRequest) {
     let view = exchange.cx.view.expect("there is an image before there are connections");
     let mut response = without_topics(exchange, &view.image);
     if request.include_cluster_authorized_operations {
@@ -128,6 +80,7 @@ fn respond(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &Metadata
         let fill = move |it: &mut Exchange<'_>, slice: &mut listing::Slice| topics.fill(it, slice);
         listing::respond::<MetadataRequest, _>(exchange, response, |it| &mut it.topics, fill);
     }
+    Ok(())
 }
 
 /// Starts to create the missing topics, and fails those that the client may not create. The

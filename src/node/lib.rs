@@ -16,7 +16,7 @@ use quorum::{Quorum, QuorumParams};
 
 pub use broker_shard::LogDirectorySetup;
 pub use metadata::{DIRECTORY_LOST, SecurityProtocol};
-pub use quorum::{OfflineLog, OfflineRead, SnapshotId, format};
+pub use quorum::{CONFLICT_FILE, OfflineLog, OfflineRead, SnapshotId, format};
 pub use shard_messages::{ListenerSetup, Message};
 
 /// A node's startup parameters, derived from its configuration, directories and host.

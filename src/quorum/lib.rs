@@ -32,6 +32,7 @@ mod testing;
 mod tests;
 
 pub use metadata_log::replay::{InvalidMetadata, OfflineLog, OfflineRead, OfflineReadError};
+pub use metadata_log::store::CONFLICT_FILE;
 pub use params::QuorumParams;
 pub use raft::snapshot::SnapshotId;
 pub use shard::Quorum;

@@ -12,6 +12,8 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use uring::FileLock;
 
+/// The directory of the metadata log, within `metadata.log.dir`.
+pub(crate) const METADATA_PARTITION: &str = "__cluster_metadata-0";
 /// Identifies the cluster and node that own a directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 const LOCK_FILE: &str = ".lock";

@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use base::{NodeId, PartitionIndex, ShardId, SortedMap, TopicId, Uuid};
+use base::{NodeId, PartitionIndex, ShardId, SortedMap, SortedSet, TopicId, Uuid};
 use metadata::{Image, Partition, RESERVED_DIRECTORIES, SharedMap, Topic};
 
 use crate::preferred_shards;
@@ -50,6 +50,8 @@ pub struct Placement {
     loads: ShardLoads,
     /// The directories chosen for replicas that have none in the metadata yet.
     directories: Arc<SortedMap<PartitionKey, Uuid>>,
+    /// The topics whose logs must not be created yet, because deleted logs still have their names.
+    held: Arc<SortedSet<TopicId>>,
     /// The number of moves so far, and the latest one.
     last_move: Option<(u64, ShardMove)>,
 }
@@ -190,8 +192,22 @@ impl Placement {
         self.topics.changes_since(&old.topics).into_iter().map(|change| *change.key()).collect()
     }
 
+    /// The topics whose logs must not be created yet.
+    pub fn held(&self) -> &SortedSet<TopicId> {
+        &self.held
+    }
+
+    /// Holds back the creation of a topic's logs, or allows it.
+    pub fn set_held(&mut self, topic: TopicId, is_held: bool) {
+        if self.held.contains(&topic) != is_held {
+            let held = Arc::make_mut(&mut self.held);
+            _ = if is_held { held.insert(topic) } else { held.remove(&topic) };
+        }
+    }
+
     /// Forgets a topic that was deleted.
     pub fn remove(&mut self, topic: TopicId) {
+        self.set_held(topic, false);
         for slot in self.topics.remove(&topic).unwrap_or_default().iter() {
             if let Some(owner) = slot.owner {
                 self.loads.replace(owner, slot.load, Load::default());

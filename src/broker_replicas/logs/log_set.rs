@@ -45,6 +45,8 @@ pub struct NewLog {
     pub stored: StoredLog,
     /// For a log that is absent at startup: whether it may have existed before.
     pub is_lost: Option<bool>,
+    /// Whether an absent log is created only after [`LogSet::release_creations`].
+    pub is_held: bool,
     /// See [`Log::use_summary`].
     pub summary: Option<Bytes>,
 }
@@ -68,6 +70,8 @@ pub struct LogSet {
 
     /// Current logs that are opening, truncating or paused.
     loading: SortedSet<Token>,
+    /// The first effects of the creations that are held back.
+    held: SortedMap<Token, LogEffects>,
     /// By log directory: the logs and future replicas that were opened from existing files.
     opened_existing: SortedMap<u16, usize>,
     /// False while the topic configs may be older than the logs.
@@ -128,6 +132,7 @@ impl LogSet {
             current: RecentMap::default(),
 
             loading: SortedSet::new(),
+            held: SortedMap::new(),
             opened_existing: SortedMap::new(),
             are_configs_current: false,
             unsynced: VecDeque::new(),
@@ -147,7 +152,7 @@ impl LogSet {
 
     /// Starts to open or create the current log of a partition.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
-        let NewLog { key, name, directory, path, config, stored, is_lost, summary } = new;
+        let NewLog { key, name, directory, path, config, stored, is_lost, is_held, summary } = new;
         // Coordinators need their logs without asking for them.
         let is_awaited = is_internal(&name.topic);
         let params = LogParams {
@@ -170,6 +175,7 @@ impl LogSet {
         self[token].opened_at = cx.now.mono;
         match stored {
             StoredLog::Existing(..) => self.scheduler.recoveries.push(directory, token, effects),
+            StoredLog::Absent if is_held => _ = self.held.insert(token, effects),
             StoredLog::Absent => self.scheduler.creations.push(directory, token, effects),
             StoredLog::Offline => {}
         }
@@ -196,13 +202,21 @@ impl LogSet {
 
     /// Returns whether the log's creation had not begun, so that it will never have files.
     pub(super) fn cancel_creation(&mut self, token: Token) -> bool {
-        self[token].is_being_created()
-            && self.scheduler.creations.cancel(self[token].directory(), token)
+        self.held.remove(&token).is_some()
+            || (self[token].is_being_created()
+                && self.scheduler.creations.cancel(self[token].directory(), token))
     }
 
-    /// While creations are held, new logs only queue.
-    pub fn hold_creations(&mut self, are_held: bool) {
-        self.scheduler.holds_creations = are_held;
+    /// Queues the creations that were held back, except those for which `is_held` is still true.
+    pub fn release_creations(&mut self, is_held: impl Fn(PartitionKey) -> bool) {
+        let tokens = self.held.keys().copied().filter(|token| !is_held(self[*token].key()));
+        for token in Vec::from_iter(tokens) {
+            let (directory, effects) = (self[token].directory(), self.held.remove(&token));
+            self.scheduler.creations.push(directory, token, effects.expect("it was just listed"));
+            if !self[token].is_unused() {
+                self.scheduler.creations.hasten(directory, token);
+            }
+        }
     }
 
     /// Whether a log that was found at startup is still opening, and does not wait for space.
@@ -595,7 +609,8 @@ impl LogSet {
 
     /// Starts no further creation. Returns the logs whose creation is running, and is cancelled.
     pub(super) fn stop_creations(&mut self) -> (Vec<Token>, SortedSet<Token>) {
-        let (mut running, cancelled) = self.scheduler.creations.stop();
+        let (mut running, mut cancelled) = self.scheduler.creations.stop();
+        cancelled.extend(std::mem::take(&mut self.held).keys());
         // They have no files, so they leave nothing to recover.
         cancelled.iter().for_each(|token| self.set_loading(*token, false));
         running.retain(|token| self.is_current(*token));

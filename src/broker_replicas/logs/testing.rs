@@ -360,6 +360,7 @@ pub fn tiered_config() -> PartitionConfig {
 pub fn new_log(index: i32, config: PartitionConfig) -> NewLog {
     NewLog {
         is_lost: None,
+        is_held: false,
         key: key(index),
         name: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(index) },
         directory: 0,

@@ -39,7 +39,7 @@ use super::follower::Followers;
 use super::isr::IsrChanges;
 use super::log_reports;
 use super::lookups::Lookups;
-use super::operations::{Operations, Slice, delete_records};
+use super::operations::{Operations, Slice, delete_records, must_wait};
 use super::partition::Drain;
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
@@ -460,7 +460,8 @@ impl ReplicaManager {
         from: Requester,
         operations: Vec<(PartitionKey, Operation)>,
     ) {
-        if let Some(on) = self.await_logs(operations.iter().map(|(key, _)| *key)) {
+        let waiting = operations.iter().filter(|(key, it)| must_wait(self.logs(), *key, it));
+        if let Some(on) = self.await_logs(Vec::from_iter(waiting.map(|(key, _)| *key))) {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
         }
         let slice = self.operations.add(cx, from, operations);

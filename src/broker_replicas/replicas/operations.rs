@@ -125,12 +125,10 @@ impl Operations {
         (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
         // The request has waited for loading logs, but one may have begun to load since.
-        let result =
-            if logs.is_any_loading() && logs.find(key).is_some_and(|it| logs[it].is_loading()) {
-                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-            } else {
-                self.execute(cx, logs, partitions, slot, (key, operation))
-            };
+        let result = match must_wait(logs, key, &operation) {
+            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            false => self.execute(cx, logs, partitions, slot, (key, operation)),
+        };
         if let Some(result) = result.transpose() {
             self.purgatory.complete(cx, slot, result);
         }
@@ -228,6 +226,17 @@ impl Operations {
             }
         })
     }
+}
+
+/// Whether an operation needs a log that is loading. Both ends of a log that is being created are
+/// known, and consumers and monitors ask for those of every new partition.
+pub(super) fn must_wait(logs: &LogSet, key: PartitionKey, operation: &Operation) -> bool {
+    let is_known = |log: &ManagedLog| {
+        matches!(operation, Operation::ListOffset(it) if [EARLIEST, LATEST].contains(&it.timestamp))
+            && log.is_being_created()
+    };
+    logs.is_any_loading()
+        && logs.find(key).is_some_and(|it| logs[it].is_loading() && !is_known(&logs[it]))
 }
 
 /// ListOffsets.

@@ -2,7 +2,7 @@
 //!
 //! Partition directories and checkpoints identify a log by topic name, not by topic id. A deletion
 //! has *settled* when the directory is renamed and the checkpoints no longer list the log. Until
-//! every shard reports that, the quorum shard places no new topic of the same name. Otherwise a
+//! every shard reports that, the logs of a new topic with that name are held back. Otherwise a
 //! crash could apply the old log's checkpoint to the new log.
 //!
 //! All offsets are those of the metadata log.
@@ -49,14 +49,14 @@ impl DeletionTracker {
     }
 
     /// Reports progress, given that the logs deleted up to `renamed` have been renamed. Returns
-    /// true if the caller must request a checkpoint, which waits until no log is loading.
-    pub fn advance(&mut self, cx: &mut Context<'_>, renamed: Offset, is_loading: bool) -> bool {
+    /// true if the caller must request a checkpoint, which waits until no log is recovering.
+    pub fn advance(&mut self, cx: &mut Context<'_>, renamed: Offset, is_recovering: bool) -> bool {
         if self.has_fresh_checkpoints && self.checkpointed >= self.last_deleted {
             self.report(cx, renamed);
             return false;
         }
         let is_requested = self.requested >= Some(self.last_deleted);
-        let is_due = renamed >= self.last_deleted && !is_requested && !is_loading;
+        let is_due = renamed >= self.last_deleted && !is_requested && !is_recovering;
         if is_due {
             self.requested = Some(renamed);
         }

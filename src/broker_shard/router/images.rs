@@ -4,11 +4,11 @@ use base::{Instant, Uuid};
 use broker_replicas::context::Context;
 use broker_replicas::logs::{NewLog, StoredLog};
 use broker_replicas::throttle::Side;
-use broker_services::cluster::{AssignedReplica, DynamicConfig, ReplicaChange};
+use broker_services::cluster::{AssignedReplica, DeletionTracker, DynamicConfig, ReplicaChange};
 use broker_services::tiering::report_unserved_topics;
 use metadata::Image;
 use replication_rules::DrainRole;
-use shard_messages::{Published, Request};
+use shard_messages::{PartitionKey, Published, Request};
 
 use super::Router;
 
@@ -102,6 +102,8 @@ impl Router {
         self.background.wake();
         let Some(view) = cx.view.filter(|_| self.lifecycle.is_active()) else { return };
         self.apply_due_changes(cx, view);
+        let logs = self.replicas.log_manager_mut().logs_mut();
+        logs.release_creations(|key| is_creation_held(cx, &self.deletions, key));
         self.advance_arrival(cx);
         self.fetcher.close_idle(cx, &mut self.client);
         self.advance_deletions(cx);
@@ -193,8 +195,9 @@ impl Router {
         if stored == StoredLog::Offline {
             self.assignments.assign_if_unassigned(cx, key, directory);
         }
+        let is_held = is_creation_held(cx, &self.deletions, key);
         let summary = self.log_dirs.summary(directory, &name);
-        let log = NewLog { key, name, directory, path, config, stored, is_lost, summary };
+        let log = NewLog { key, name, directory, path, config, stored, is_lost, is_held, summary };
         self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {
             let is_assigned = assigned == Some(future.directory_id);
@@ -202,4 +205,12 @@ impl Router {
             self.replicas.resume_move(cx, key, future.directory, log, is_assigned);
         }
     }
+}
+
+/// Whether an earlier log of the same name may still be on disk or in a checkpoint. The latest view
+/// no longer says that of a deleted topic, whose deletion may be queued on this shard.
+fn is_creation_held(cx: &Context<'_>, deletions: &DeletionTracker, key: PartitionKey) -> bool {
+    !deletions.has_fresh_checkpoints()
+        || cx.topic_name(key.topic).is_none()
+        || cx.view.is_some_and(|view| view.placement.held().contains(&key.topic))
 }

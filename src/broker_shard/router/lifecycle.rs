@@ -19,7 +19,6 @@ impl Router {
         let first = first.as_deref().unwrap_or(view);
         self.lifecycle.on_loaded(cx.setup);
         self.reload_config(cx, &view.image);
-        self.hold_creations();
         self.publisher.start(first);
         self.apply_due_changes(cx, first);
         self.log_dirs.on_logs_opened();
@@ -29,12 +28,6 @@ impl Router {
         self.scheduler.start(cx.now.mono, self.config.current(), cx.setup.is_primary());
         self.acceptor.start(cx);
         self.advance_registration(cx);
-    }
-
-    /// The checkpoints that were found at startup may list a log of the same name.
-    pub(super) fn hold_creations(&mut self) {
-        let are_held = !self.deletions.has_fresh_checkpoints();
-        self.replicas.log_manager_mut().logs_mut().hold_creations(are_held);
     }
 
     /// A log may have opened, failed or run out of space.

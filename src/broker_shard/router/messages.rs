@@ -141,7 +141,6 @@ impl Router {
     /// The checkpoints now omit every log that was deleted up to this metadata offset.
     fn on_checkpointed(&mut self, cx: &mut Context<'_>, offset: Offset) {
         self.deletions.on_checkpointed(cx, offset);
-        self.hold_creations();
         self.publisher.on_checkpointed(offset);
         self.apply_changes(cx);
     }
@@ -274,7 +273,7 @@ impl Router {
         }
     }
 
-    /// Every shard gets all moves, because any shard may later own a partition that is unplaced.
+    /// Every shard gets all moves, because any shard may later own a partition that is still to come.
     fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[ReplicaMove]) {
         let may_begin = self.log_dirs.offline().next().is_none();
         let mut results = Vec::new();

@@ -1,12 +1,12 @@
 //! Assigns partitions to data shards and log directories.
 //!
-//! A log's directory is named after its topic. A topic that reuses a deleted topic's name is not
-//! placed until the old directories are renamed, because another shard may own those, and file
-//! operations of different shards are unordered.
+//! A log's directory is named after its topic. The logs of a topic that reuses a deleted topic's
+//! name are held back until the old directories are renamed, because another shard may own those,
+//! and file operations of different shards are unordered.
 
 use std::sync::Arc;
 
-use base::{NodeId, Offset, ShardId, SortedMap, SortedSet, TopicId, Uuid};
+use base::{NodeId, Offset, ShardId, SortedMap, Uuid};
 use metadata::{Image, Topic, TopicChange};
 use shard_messages::{PartitionKey, Placement, ShardMove};
 
@@ -18,8 +18,6 @@ pub(super) struct ShardPlacer {
     settled: Vec<Offset>,
     /// Deleted topics whose directories may still exist, with the offset of the deletion.
     deleting: SortedMap<Arc<str>, Offset>,
-    /// Topics whose name is still in `deleting`.
-    waiting: SortedSet<TopicId>,
     /// The move between shards that is running.
     moving: Option<ShardMove>,
 }
@@ -32,7 +30,6 @@ impl ShardPlacer {
             placement: Placement::new(data_shards),
             settled: vec![Offset(-1); usize::from(data_shards)],
             deleting: SortedMap::new(),
-            waiting: SortedSet::new(),
             moving: None,
         }
     }
@@ -46,23 +43,20 @@ impl ShardPlacer {
         if self.settled.is_empty() {
             return;
         }
-        self.placement.remove(topic.id);
-        // A topic that was never placed has no directories.
-        if !self.waiting.remove(&topic.id) {
+        // A topic that is still held back has no directories.
+        if !self.placement.held().contains(&topic.id) {
             self.deleting.insert(Arc::clone(&topic.name), offset);
         }
+        self.placement.remove(topic.id);
     }
 
-    /// Places the local replicas of a topic as soon as its name is free.
+    /// Places the local replicas of a topic.
     pub(super) fn place(&mut self, image: &Image, topic: &Topic) {
         if self.settled.is_empty() {
             return;
         }
-        if self.deleting.contains_key(&topic.name) {
-            self.waiting.insert(topic.id);
-        } else {
-            self.placement.place_replicas(image, topic, self.node);
-        }
+        self.placement.place_replicas(image, topic, self.node);
+        self.placement.set_held(topic.id, self.deleting.contains_key(&topic.name));
     }
 
     /// Chooses among the `usable` log directories for the new local replicas.
@@ -101,27 +95,24 @@ impl ShardPlacer {
         self.moving = None;
     }
 
-    /// `shard` has renamed all topics deleted up to `offset`. Returns whether that allowed any
-    /// topic to be placed.
+    /// `shard` has renamed all topics deleted up to `offset`. Returns whether that has freed the
+    /// name of any topic that was held back.
     pub(super) fn settled(&mut self, shard: ShardId, offset: Offset, image: &Image) -> bool {
         self.settled[usize::from(shard.0)] = offset;
         let all = self.settled.iter().min().copied().unwrap_or(Offset(-1));
         self.deleting.retain(|_, removed| *removed > all);
-        let waiting = std::mem::take(&mut self.waiting);
-        let before = waiting.len();
-        for id in waiting {
-            if let Some(topic) = image.topic(id) {
-                self.place(image, topic);
-            }
-        }
-        self.waiting.len() < before
+        let is_free =
+            |id: &_| image.topic(*id).is_some_and(|it| !self.deleting.contains_key(&it.name));
+        let free = Vec::from_iter(self.placement.held().iter().copied().filter(is_free));
+        free.iter().for_each(|id| self.placement.set_held(*id, false));
+        !free.is_empty()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::PartitionIndex;
+    use base::{PartitionIndex, TopicId};
     use protocol::{PartitionRecord, RemoveTopicRecord, TopicRecord};
 
     fn id(number: u8) -> TopicId {
@@ -156,16 +147,16 @@ mod tests {
         placer.remove(&first, Offset(10));
         let second = created(&mut image, 2);
         placer.place(&image, &second);
-        assert_eq!(owner(&placer, 2), None);
+        assert!(owner(&placer, 2).is_some(), "its requests wait at their owner");
         assert!(!placer.settled(ShardId(0), Offset(10), &image));
         assert!(!placer.settled(ShardId(1), Offset(9), &image));
-        assert_eq!(owner(&placer, 2), None);
+        assert!(placer.placement().held().contains(&id(2)));
         assert!(placer.settled(ShardId(1), Offset(10), &image));
-        assert_eq!(owner(&placer, 2), Some(ShardId(0)));
+        assert!(placer.placement().held().is_empty());
     }
 
     #[test]
-    fn deleting_an_unplaced_topic_does_not_block_its_name() {
+    fn deleting_a_held_topic_does_not_block_its_name() {
         let (mut image, mut placer) = (Image::default(), ShardPlacer::new(NodeId(1), 1));
         let first = created(&mut image, 1);
         placer.place(&image, &first);

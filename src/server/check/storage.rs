@@ -44,6 +44,10 @@ fn formatted(config: &BrokerConfig, report: &mut Report) {
     for cause in found.logs.iter().filter_map(|log| log.offline.as_ref()) {
         report.error(SUBJECT, &format!("{cause}. The node would start without this directory"));
     }
+    let metadata_log = Path::new(&config.metadata_log_dir).join(directories::METADATA_PARTITION);
+    if let Ok(message) = fs::read_to_string(metadata_log.join(node::CONFLICT_FILE)) {
+        report.error(SUBJECT, message.trim_end());
+    }
 }
 
 /// Checks `path`, or the ancestor in which `format` would create it.

@@ -12,7 +12,8 @@ use commitlog::parse_segment_file;
 use metadata::Image;
 use node::{OfflineLog, OfflineRead, SnapshotId};
 
-const METADATA_PARTITION: &str = "__cluster_metadata-0";
+use crate::directories::METADATA_PARTITION;
+
 const READ_BYTES: usize = 1 << 20;
 /// Kafka's controllers write at most 8 MiB (`KafkaRaftClient.MAX_BATCH_SIZE_BYTES`).
 const BATCH_BYTES_MAX: usize = 64 << 20;

@@ -175,3 +175,22 @@ fn a_voter_that_has_run_on_its_own_does_not_stop_the_quorum() {
     cluster.start(0);
     assert_all_have_the_topic(&mut cluster);
 }
+
+#[test]
+fn a_voter_that_has_started_alone_by_mistake_stops_no_other() {
+    let mut alone = Cluster::single(&[]);
+    alone.stop(0);
+    let specs = [NodeSpec::new(true, true); 3];
+    let mut cluster = Cluster::of((0..3).map(|node| RealNode::new(&specs, node, &["/data"], [])));
+    [1, 2].into_iter().for_each(|node| cluster.start(node));
+    cluster.wait_until("two brokers run", |it| it.image().alive_brokers().count() == 2);
+    cluster.run_ms(100);
+    cluster.create_topic("orders", &[1, 2], &[]);
+    let disk = alone.world().disk(0);
+    for path in disk.files() {
+        cluster.world().disk(0).install(&path, disk.peek(&path).expect("it was listed"));
+    }
+    cluster.start(0);
+    await_failures(&mut cluster);
+    assert_eq!(running(&mut cluster), [1, 2]);
+}

@@ -64,7 +64,7 @@ fn list_offsets(cluster: &mut Cluster, new: i32) -> Vec<ErrorCode> {
 fn a_request_waits_only_for_the_creation_of_its_own_logs() {
     // The new partitions, and the time of a directory sync. Creating all 400 takes over a second.
     for (count, sync_ms) in [(1, 100), (1, 3_000), (400, 100)] {
-        for (call, needs_log) in [(produce as Call, true), (fetch, false), (list_offsets, true)] {
+        for (call, needs_log) in [(produce as Call, true), (fetch, false), (list_offsets, false)] {
             let mut cluster = Cluster::single(&[]);
             cluster.create_topic("old", &[0], &[]);
             let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(sync_ms * 1_000, 0));

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use base::NodeId;
+use protocol::DeleteTopicsRequest;
 use sim::openings::{Scene, run, run_scene};
 use sim::runner::Options;
 use sim::scripted::Cluster;
@@ -81,6 +82,21 @@ fn a_lost_log_stays_lost_if_its_broker_stops_right_after_its_start() {
     cluster.start(1);
     cluster.wait_until("there is a leader", |it| it.partition("t", 0).leader != NodeId::NONE);
     assert_eq!(cluster.leader("t", 0), 1);
+}
+
+#[test]
+fn a_write_to_a_recreated_topic_waits_until_the_old_log_is_gone() {
+    let mut cluster = Cluster::single(&[]);
+    cluster.create_topic("t", &[0], &[]);
+    cluster.write("t", ("old", None));
+    let slow = DirectoryFault::SlowDirectorySyncs(Delay::us(2_000_000, 0));
+    cluster.world().set_directory_fault(0, Path::new("/data"), Some(slow));
+    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+    cluster.call_version(0, 5, &request);
+    cluster.create_topic("t", &[0], &[]);
+    let start = cluster.now();
+    assert_eq!(cluster.write("t", ("new", None)), 0);
+    assert!(cluster.ms_since(start) > 4_000, "the deletion had settled already");
 }
 
 #[test]

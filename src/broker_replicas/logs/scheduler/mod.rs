@@ -64,7 +64,6 @@ const FREE_MEMORY_DIVISOR: u64 = 10;
 pub(super) struct Scheduler {
     pub(super) write_back: DirtyBudget,
     pub(super) creations: FileWorkPacer<LogEffects>,
-    pub(super) holds_creations: bool,
     pub(super) recoveries: FileWorkPacer<LogEffects>,
     pub(super) maintenance: FileWorkPacer<()>,
     pub(super) removals: FileWorkPacer<LogEffects>,
@@ -104,7 +103,6 @@ impl Scheduler {
         Self {
             write_back: DirtyBudget::new(budgets, tuning).on_shard(setup.shard, setup.data_shards),
             creations: FileWorkPacer::new(limit(CREATIONS_MAX), slots(|it| &it.creations)),
-            holds_creations: false,
             recoveries: FileWorkPacer::new(limit(RECOVERIES_MAX), slots(|it| &it.recoveries)),
             maintenance: FileWorkPacer::new(limit(MAINTAINED_MAX), slots(|it| &it.maintenance)),
             removals: FileWorkPacer::new(limit(REMOVALS_MAX), slots(|it| &it.removals)),
@@ -238,9 +236,8 @@ impl Scheduler {
         wake_at: impl FnMut(Instant),
     ) -> Option<(Token, LogEffects)> {
         let is_busy = |it| self.directories[usize::from(it)].defers_work;
-        let created = (!self.holds_creations)
-            .then(|| self.creations.pop_spaced(now, CREATION_SPREAD, is_busy, wake_at));
-        created.flatten().or_else(|| self.recoveries.pop())
+        let created = self.creations.pop_spaced(now, CREATION_SPREAD, is_busy, wake_at);
+        created.or_else(|| self.recoveries.pop())
     }
 
     /// Counts an append to a replica that is outside the ISR.

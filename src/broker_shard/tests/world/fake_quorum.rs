@@ -34,7 +34,7 @@ pub(crate) struct FakeQuorum {
     last_deleted: Offset,
     /// Per data shard, the offset up to which it has renamed the logs of deleted topics.
     settled: Vec<Offset>,
-    /// New topics that get no owners until every shard has reached `last_deleted`.
+    /// New topics whose logs are held back until every shard has reached `last_deleted`.
     waiting: Vec<TopicId>,
     random: Random,
     has_many_directories: bool,
@@ -129,8 +129,10 @@ impl FakeQuorum {
                 ..Default::default()
             });
         }
+        self.placement.place(topic_id, num_partitions as usize);
+        self.placement.set_held(topic_id, true);
         self.waiting.push(topic_id);
-        self.place_waiting();
+        self.release_waiting();
         CreatableTopicResult { name: topic.name, topic_id, num_partitions, ..Default::default() }
     }
 
@@ -146,16 +148,12 @@ impl FakeQuorum {
         DeletableTopicResult { name, topic_id, ..Default::default() }
     }
 
-    /// Assigns owners to new topics, once no deleted log can have their names.
-    fn place_waiting(&mut self) {
-        if self.settled.iter().any(|settled| *settled < self.last_deleted) {
-            return;
+    /// Releases the logs of new topics, once no deleted log can have their names.
+    fn release_waiting(&mut self) {
+        if self.settled.iter().all(|settled| *settled >= self.last_deleted) {
+            self.waiting.drain(..).for_each(|id| self.placement.set_held(id, false));
         }
         let image = self.cluster.lock().expect("the image lock");
-        for id in self.waiting.drain(..) {
-            let topic = image.topic(id).expect("a waiting topic exists");
-            self.placement.place(id, topic.partitions.len());
-        }
         if let Some(broker) = image.broker(NodeId(1)) {
             self.placement.choose_directories(&image, broker.id, &broker.directories);
         }
@@ -361,7 +359,7 @@ impl Machine for FakeQuorum {
             Event::Mesh { from, message: Message::Settled(offset) } => {
                 self.settled[usize::from(from.0)] = offset;
                 if !self.waiting.is_empty() {
-                    self.place_waiting();
+                    self.release_waiting();
                     self.publish(effects);
                 }
             }

@@ -42,7 +42,7 @@ pub(super) const ELECTION_FILE: &str = "quorum-state";
 /// Holds the committed offset. A log that ends below it is corrupt, not torn by a crash.
 pub(super) const COMMITTED_FILE: &str = "committed-offset-checkpoint";
 /// Holds the message with which the node stopped, and prevents a start.
-pub(super) const CONFLICT_FILE: &str = "history-conflict";
+pub const CONFLICT_FILE: &str = "history-conflict";
 /// The suffix of a snapshot that is being written or fetched, as in Kafka.
 pub(super) const PARTIAL_SUFFIX: &str = ".part";
 const COMMITTED_FILE_BYTES_MAX: u64 = 64;

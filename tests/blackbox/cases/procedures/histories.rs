@@ -99,6 +99,10 @@ fn stop_second_history(cluster: &mut Cluster, options: &str) {
         cluster.node(id).await_exit();
         assert_start_fails(cluster.node(id), PROBLEM);
     }
+    let node = cluster.node(EMPTIED[0]);
+    shell(node, &format!("corelane check {}", node.properties_file().display()))
+        .fails()
+        .says(PROBLEM);
 }
 
 fn return_to_the_survivor(cluster: &mut Cluster, options: &str) {
