@@ -273,7 +273,7 @@ impl Router {
         }
     }
 
-    /// Every shard gets all moves, because any shard may later own a partition that is still to come.
+    /// Every shard gets all moves, because any shard may later own a partition that is new.
     fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[ReplicaMove]) {
         let may_begin = self.log_dirs.offline().next().is_none();
         let mut results = Vec::new();
