@@ -31,7 +31,7 @@ pub(super) fn warm_up(session: &mut Session<'_>) -> Result<Measurement, String> 
 }
 
 /// The produce p50 in milliseconds at 400 records/s without a linger, and the p99 as a column.
-/// Kafka serves one request of a connection at a time, so fewer producers would queue there.
+/// Both servers commit one such request of a connection at a time, so fewer producers would queue.
 pub(super) fn paced(session: &mut Session<'_>) -> Result<Measurement, String> {
     let (duration, warmup) = (session.seconds(4.0), 0.3);
     let load = Workload {

@@ -140,6 +140,7 @@ simple_settings! {
     corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
     corelane_log_scrub_interval_ms: i64 = "corelane.log.scrub.interval.ms",
     corelane_log_scrub_rate: i64 = "corelane.log.scrub.rate",
+    corelane_nonidempotent_max_in_flight: i32 = "corelane.nonidempotent.max.in.flight",
     corelane_partition_max_producer_ids: i32 = "corelane.partition.max.producer.ids",
     corelane_polling_enable: bool = "corelane.polling.enable",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",

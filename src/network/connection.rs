@@ -89,6 +89,8 @@ struct InFlight {
     claim: Claim,
     /// Whether the connection's next request ends it.
     is_open_ended: bool,
+    /// The request after it waits while this many are in flight.
+    depth: u16,
     /// Set once the request is answered; without parts for `acks=0`.
     response: Option<(Vec<Part>, Unsent)>,
 }
@@ -342,8 +344,7 @@ impl Connection {
         // overlap, because lanes and partition queues do.
         let may_start = self.in_flight.back().is_none_or(|last| {
             (class, last.claim.account.class) == (Class::Produce, Class::Produce)
-                && limits.is_pipelining
-                && self.in_flight.len() < limits.in_flight
+                && self.in_flight.len() < limits.in_flight.min(last.depth.into())
                 && self.in_flight_bytes < limits.in_flight_bytes
         });
         let may_start = may_start && !(self.locality.is_moving() && self.stage == Stage::Open);
@@ -429,13 +430,20 @@ impl Connection {
     /// The request that [`Connection::poll`] returned has this token.
     #[inline]
     pub(crate) fn started(&mut self, request: Token, claim: Claim) {
-        self.in_flight.push_back(InFlight { request, claim, is_open_ended: false, response: None });
+        let (is_open_ended, depth, response) = (false, u16::MAX, None);
+        self.in_flight.push_back(InFlight { request, claim, is_open_ended, depth, response });
         self.in_flight_bytes += claim.length;
         self.started_in_turn += 1;
         if claim.account.class == Class::Fetch {
             // A consumer's fetch session is on this shard, even if the connection also produces.
             self.locality.pin();
         }
+    }
+
+    /// Makes the next request wait while `depth` are in flight.
+    #[inline]
+    pub(crate) fn limit_pipelining(&mut self, depth: u16) {
+        self.in_flight.back_mut().expect("a request has just started").depth = depth;
     }
 }
 

@@ -18,8 +18,6 @@ const LOGIN_STEPS_PER_TURN_MAX: Tunable = Tunable::new("login steps", 1, 16);
 pub(crate) struct Limits {
     /// What a connection buffers before admission.
     pub(crate) read_ahead_bytes: usize,
-    /// Whether Produce requests are pipelined.
-    pub(crate) is_pipelining: bool,
     /// Pipelined Produce requests of one connection.
     pub(crate) in_flight: usize,
     /// Their bytes, at which the next one waits.
@@ -39,7 +37,6 @@ impl Limits {
     pub(crate) fn new(tuning: Tuning) -> Self {
         Self {
             read_ahead_bytes: READ_AHEAD_BYTES.count(tuning),
-            is_pipelining: true,
             in_flight: IN_FLIGHT_MAX.count(tuning),
             in_flight_bytes: IN_FLIGHT_BYTES_MAX.count(tuning),
             unsent_bytes: UNSENT_BYTES_MAX.count(tuning),

@@ -204,12 +204,6 @@ impl<S: Default> Server<S> {
         self.authenticator.configure(sasl);
     }
 
-    /// Sets whether a Produce request may start before its predecessor has ended.
-    #[inline]
-    pub fn set_pipelining(&mut self, is_pipelining: bool) {
-        self.budget.limits.is_pipelining = is_pipelining;
-    }
-
     /// Shares the limits on warnings and failed logins with other servers.
     pub fn set_log_limits(&mut self, limits: &LogLimits) {
         self.authenticator.set_audit_log(limits.failed_logins.clone());
@@ -557,6 +551,13 @@ impl<S: Default> Server<S> {
             self.mute(now, token, throttle);
         }
         Ok((request, frame))
+    }
+
+    /// The Produce request after this new one waits while its connection has `depth` in flight.
+    #[inline]
+    pub fn limit_pipelining(&mut self, request: Token, depth: u16) {
+        let token = self.requests.get(request).expect("the request is pending").connection;
+        self.connections.get_mut(token).expect("it outlives its requests").limit_pipelining(depth);
     }
 
     /// The context of a pending request.

@@ -236,11 +236,18 @@ impl<'a> Exchange<'a> {
         self.requests.server().sender(self.id)
     }
 
-    /// A Kafka follower that becomes the leader recognises only a producer's last five batches.
+    /// Limits the Produce requests of the connection whose retries a leader would not recognise
+    /// (decision 0107). A Kafka follower that becomes the leader knows only the last five batches.
     #[inline]
-    pub(super) fn limit_pipelining(&mut self) {
-        let has_kafka_followers = self.cx.setup.shared.kafka_followers.exist(self.cx.now.mono);
-        self.requests.server_mut().set_pipelining(!has_kafka_followers);
+    pub(super) fn limit_pipelining(&mut self, commits_without_sequence: bool) {
+        let depth = if self.cx.setup.shared.kafka_followers.exist(self.cx.now.mono) {
+            1
+        } else if commits_without_sequence {
+            u16::try_from(self.config().simple.corelane_nonidempotent_max_in_flight).unwrap_or(1)
+        } else {
+            return;
+        };
+        self.requests.server_mut().limit_pipelining(self.id, depth);
     }
 
     pub fn listener(&self) -> &str {

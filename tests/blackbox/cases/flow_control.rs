@@ -22,7 +22,9 @@ fn parked_acks_all_requests_do_not_block_replication() {
     const CONNECTIONS: usize = 1_500;
     const DEPTH: i32 = 5;
     // The paused follower stays in the ISR, however slow the machine is.
-    let mut cluster = Cluster::start(1, 3, &[two_shards(), ("broker.session.timeout.ms", "60000")]);
+    let session = ("broker.session.timeout.ms", "60000");
+    let pipelining = ("corelane.nonidempotent.max.in.flight", "5");
+    let mut cluster = Cluster::start(1, 3, &[two_shards(), session, pipelining]);
     let partitions = create_led_by(cluster.node(1), 1, 3);
     let mut clients = connect_many(cluster.node(1), CONNECTIONS);
     cluster.node(3).signal("STOP");

@@ -91,5 +91,6 @@ pub(crate) fn settings(rng: &mut Random, must_keep_up: bool) -> Vec<(&'static st
             _ => {}
         }
     }
+    settings.push(("corelane.nonidempotent.max.in.flight", pick(rng, &[1, 5, 64])));
     settings.into_iter().map(|(name, value)| (name, value.to_string())).collect()
 }

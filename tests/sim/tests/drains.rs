@@ -12,10 +12,12 @@ const OLD: usize = 0;
 const NEW: usize = 1;
 const THIRD: usize = 2;
 const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+/// A drain then has many writes to complete.
+const PIPELINING: (&str, &str) = ("corelane.nonidempotent.max.in.flight", "64");
 
 /// The old leader's successor is the preferred replica.
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::with_brokers(3, &[]);
+    let mut cluster = Cluster::with_brokers(3, &[PIPELINING]);
     cluster.create_topic("t", &[OLD, NEW, THIRD], &[("min.insync.replicas", "2")]);
     cluster.begin_reassignment("t", &[NEW, OLD, THIRD]);
     cluster.run_ms(2_000);
@@ -103,7 +105,7 @@ fn exactly_the_acknowledged_batches_are_stored_in_every_planned_change() {
 
 #[test]
 fn a_removed_leader_serves_followers_without_a_session() {
-    let configs = [("max.incremental.fetch.session.cache.slots", "0")];
+    let configs = [("max.incremental.fetch.session.cache.slots", "0"), PIPELINING];
     let cluster = &mut Cluster::with_brokers(3, &configs);
     cluster.create_topic("t", &[OLD, NEW, THIRD], &[]);
     cluster.run_ms(2_000);

@@ -28,6 +28,11 @@ fn produce(index: i32) -> ProduceRequest {
     ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data: vec![data], ..Default::default() }
 }
 
+/// The setting that lets a connection have many such requests in progress.
+fn pipelining() -> (&'static str, String) {
+    ("corelane.nonidempotent.max.in.flight", "64".to_owned())
+}
+
 fn offset_of(response: Option<ProduceResponse>) -> i64 {
     let response = response.expect("the connection stays open");
     let partition = &response.responses[0].partition_responses[0];
@@ -70,7 +75,7 @@ fn owner(cluster: &Cluster, placement: &Placement, topic: &str, index: i32) -> S
 fn a_move_delays_a_partition_by_at_most_50_ms_and_keeps_the_order_of_its_records() {
     let mut specs = vec![NodeSpec { data_shards: 3, cores: 4, ..NodeSpec::new(true, false) }; 3];
     specs.push(NodeSpec::new(false, true));
-    let settings = [("offsets.topic.num.partitions", "9".to_owned())];
+    let settings = [("offsets.topic.num.partitions", "9".to_owned()), pipelining()];
     let nodes = (0..4).map(|index| {
         RealNode::new(&specs, index, &[FIRST_DIRECTORY], settings.clone())
             .with_shard_moves(Some(Duration::from_millis(600)))
@@ -126,7 +131,7 @@ fn streams_follow_a_busy_partition_and_keep_their_sessions() {
     let broker = |data_shards| NodeSpec { data_shards, ..NodeSpec::new(true, false) };
     let specs = [broker(1), broker(5), broker(2), NodeSpec::new(false, true)];
     let nodes = [0, 1, 2, 3].map(|index| {
-        RealNode::new(&specs, index, &[FIRST_DIRECTORY], [])
+        RealNode::new(&specs, index, &[FIRST_DIRECTORY], [pipelining()])
             .with_shard_moves((index == 1).then_some(Duration::from_secs(5)))
     });
     let placement = nodes[1].watch_placement();
@@ -205,7 +210,7 @@ fn a_move_does_not_return_a_paused_follower_to_the_isr() {
 fn a_direct_append_does_not_overtake_one_that_the_earlier_owner_forwards() {
     let spec = NodeSpec { data_shards: 4, cores: 5, ..NodeSpec::new(true, true) };
     // A proposal needs a step of the quorum shard.
-    let settings = [("metadata.max.idle.interval.ms", "10".to_owned())];
+    let settings = [("metadata.max.idle.interval.ms", "10".to_owned()), pipelining()];
     let node = RealNode::new(&[spec], 0, &[FIRST_DIRECTORY], settings);
     let node = node.with_shard_moves(Some(Duration::from_millis(1)));
     let placement = node.watch_placement();
@@ -324,6 +329,7 @@ fn other_shards_validate_the_batches_of_one_producer_in_order_despite_stalls_and
         let settings = [
             ("corelane.shard.balancing.enable", is_enabled.to_string()),
             ("metadata.max.idle.interval.ms", "100".to_owned()),
+            pipelining(),
         ];
         let nodes = [0, 1].map(|it| {
             RealNode::new(&specs, it, &[FIRST_DIRECTORY], settings.clone())

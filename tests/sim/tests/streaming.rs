@@ -18,6 +18,8 @@ use telemetry::{FollowerConnection, NodeReport};
 /// The last version of Produce and of Fetch that names topics.
 const VERSION: i16 = 12;
 const STREAMING: &str = "corelane.replica.streaming.enable";
+/// The batches of these tests have no sequences.
+const PIPELINING: (&str, &str) = ("corelane.nonidempotent.max.in.flight", "64");
 /// Only nodes with an odd number publish reports.
 const LEADER: usize = 1;
 const REPLICAS: &[usize] = &[LEADER, 0, 2];
@@ -32,7 +34,8 @@ fn brokers(
     let broker = NodeSpec { data_shards, cores: data_shards.into(), ..NodeSpec::new(true, false) };
     let specs = [broker, broker, broker, NodeSpec::new(false, true)];
     let mut cluster = Cluster::of((0..4).map(|index| {
-        let settings = settings(index).into_iter().map(|(key, value)| (key, value.to_owned()));
+        let settings = settings(index).into_iter().chain([PIPELINING]);
+        let settings = settings.map(|(key, value)| (key, value.to_owned()));
         RealNode::new(&specs, index, &[FIRST_DIRECTORY], settings)
     }));
     let mut faults = FaultPlan::fault_free();

@@ -45,7 +45,6 @@ pub const API: Api = Api {
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
-    exchange.limit_pipelining();
     let mut pending = exchange.caches.spare_produces.take();
     pending.request.decode(frame)?;
     count_batches(exchange, &pending.request);
@@ -95,7 +94,7 @@ impl PendingProduce {
         });
         appends.reserve(request.partitions.len());
         let share = request.partitions.len() / usize::from(exchange.cx.setup.data_shards);
-        let mut partitions = request.partitions.iter_mut();
+        let (mut partitions, mut lacks_sequence) = (request.partitions.iter_mut(), false);
         for topic in request.topics.iter().filter(|topic| topic.partition_count > 0) {
             let name = topic.name(&request.names);
             let found = match &refused {
@@ -121,7 +120,9 @@ impl PendingProduce {
                     }
                     let (records, transaction) =
                         (records_of(records, version)?, transaction.clone());
-                    let origin = starts_sequence(&records).then(|| origin(exchange));
+                    let sequence = base_sequence(&records);
+                    lacks_sequence |= sequence.is_none();
+                    let origin = (sequence == Some(0)).then(|| origin(exchange));
                     Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take_for(share));
@@ -132,6 +133,7 @@ impl PendingProduce {
                 exchange.count_topic(topic.id, TopicAccess::Write, bytes);
             }
         }
+        exchange.limit_pipelining(needs_all && lacks_sequence);
     }
 
     fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
@@ -221,10 +223,11 @@ fn find_topic(
     }
 }
 
+/// `None` unless the batch is from an idempotent producer.
 #[inline(always)]
-fn starts_sequence(records: &[u8]) -> bool {
-    let header = records.first_chunk().map(BatchHeader::read);
-    header.is_some_and(|it| it.base_sequence == 0 && it.has_producer_id())
+fn base_sequence(records: &[u8]) -> Option<i32> {
+    let header = BatchHeader::read(records.first_chunk()?);
+    header.has_producer_id().then_some(header.base_sequence)
 }
 
 #[cold]

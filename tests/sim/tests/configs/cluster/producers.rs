@@ -1,6 +1,6 @@
-//! Producer state: its expiry, and retries after a change of leader.
+//! Producer state: its expiry, retries after a change of leader, and the limits of pipelining.
 
-use base::{NodeId, Offset, ProducerEpoch, ProducerId};
+use base::{Duration, NodeId, Offset, ProducerEpoch, ProducerId};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::fetch_request::ReplicaState;
 use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest};
@@ -201,5 +201,39 @@ fn produce_requests_are_pipelined_unless_a_kafka_broker_has_fetched_recently() {
         }
         assert_eq!(cluster.files(0, "t-0", ".log")[0].1, (1 + appended) * size);
         cluster.wait_until("all are committed", |it| it.list_offset("t", -1) == 4);
+    }
+}
+
+// Tests configs (broker, dynamic): corelane.nonidempotent.max.in.flight
+#[test]
+fn a_connection_has_a_limited_number_of_uncommitted_requests_without_sequences() {
+    let raised = [("corelane.nonidempotent.max.in.flight", "3")];
+    let cases = [(Source::Properties, &[][..], 1)].into_iter();
+    for (source, tested, limit) in cases.chain(Source::ALL.map(|it| (it, &raised[..], 3))) {
+        let mut cluster = source.start(2, &[], tested);
+        cluster.create_topic("t", &[0, 1], &[]);
+        let mut plain = BatchBuilder::new(Offset(0), Compression::None);
+        plain.append(&NewRecord { timestamp: cluster.wall_ms(0), ..NewRecord::default() });
+        let (plain, mut sequences) = (plain.build(), 0..);
+        // Whether each request is idempotent, and how many are appended while they all wait.
+        let pipelines =
+            [([false; 5], limit), ([true; 5], 5), ([true, true, true, false, false], 4)];
+        for (kinds, appended) in pipelines {
+            cluster.world().pause(1, Duration::from_millis(200));
+            let stored = |it: &mut Cluster| it.files(0, "t-0", ".log")[0].1 / plain.size();
+            let (connection, before) = (cluster.connect(0), stored(&mut cluster));
+            let writes = kinds.map(|is_idempotent| {
+                let batch = match is_idempotent {
+                    true => batch(&cluster, sequences.next().unwrap(), 0),
+                    false => plain.clone(),
+                };
+                cluster.send(connection, 12, &produce_request("t", -1, &batch))
+            });
+            cluster.run_ms(100);
+            assert_eq!(stored(&mut cluster) - before, appended, "{source:?}, {kinds:?}");
+            for (offset, write) in (before as i64..).zip(writes) {
+                assert_eq!(cluster.finish_write(write), offset);
+            }
+        }
     }
 }
