@@ -165,13 +165,6 @@ impl Acks {
         })
     }
 
-    /// Removes all appends but those that are stored here and that `keeps` selects.
-    pub(super) fn remove_unless(&mut self, keeps: impl Fn(&PendingAck) -> bool) -> Vec<Waiter> {
-        let (kept, removed): (VecDeque<_>, _) = self.replicating.drain(..).partition(keeps);
-        self.replicating = kept;
-        removed.into_iter().chain(self.storing.drain(..)).map(|ack| ack.waiter).collect()
-    }
-
     pub(super) fn waiters_mut(&mut self) -> impl Iterator<Item = &mut Waiter> {
         self.storing.iter_mut().chain(&mut self.replicating).map(|ack| &mut ack.waiter)
     }

@@ -199,7 +199,6 @@ impl ReplicaManager {
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
-        self.fail_unconfirmed(cx);
         self.release_acks(cx);
         if let Some(from) = self.lag_scan {
             self.continue_lag_scan(cx, from);
@@ -270,7 +269,6 @@ impl ReplicaManager {
             self.expiry.next_sweep(),
             self.verifier.next_timer(),
             self.appender.next_timer(),
-            self.drains.next_timer(),
             self.pause.next_timer(),
             self.lag_scan.map(|_| Instant::ZERO),
         ];
@@ -662,9 +660,9 @@ impl ReplicaManager {
         if partition.is_leader() && partition.watch.timed_after.is_some() {
             partition.time_write(cx.now.mono, &self.storage.logs()[token]);
         }
-        let is_copy = partition.is_follower() && partition.drain == Drain::None;
+        let is_copy = partition.is_follower();
         debug_assert!(!is_copy || !partition.has_waiters(), "an append outlives its leader");
-        if partition.is_follower() {
+        if is_copy {
             self.followers.advance_log_start(cx, self.storage.logs_mut(), token);
             // These records may be committed already.
             self.on_log_changed(token, LogChange::Any);
@@ -745,13 +743,9 @@ impl ReplicaManager {
         let log = &mut self.storage.logs_mut()[token];
         let Self { partitions, produces, operations, feed, .. } = self;
         let waiters = &mut Waiters { produces, operations, feed, token };
-        let before = log.high_watermark();
         if partitions[token].advance(cx, log, waiters) {
-            let is_awaited =
-                partitions[token].followers().is_some_and(|it| before < it.epoch_start());
-            let change = if is_awaited { LogChange::Any } else { LogChange::HighWatermark };
             self.feed.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
-            self.on_log_changed(token, change);
+            self.on_log_changed(token, LogChange::HighWatermark);
         }
     }
 
@@ -803,13 +797,13 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key) else { return };
         self.on_log_changed(token, LogChange::Any);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
-        let drain = std::mem::take(&mut partition.drain);
+        partition.drain = Drain::None;
         partition.update(cx, log, state);
         self.tier_feed.wake(log);
         if !partition.is_leader() {
             self.feed.resign(token);
             if partition.is_follower() {
-                self.end_writes(cx, token, drain);
+                self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             return self.reject_queued(cx, token);
         }

@@ -67,8 +67,6 @@ pub(super) enum Drain {
     Refusing,
     /// It is about to lead, and keeps the batches that arrive until then.
     Holding,
-    /// It follows, and has appended batches as the leader whose outcome is not known yet.
-    AwaitingOutcomes,
 }
 
 /// What a health check leaves for the next one, and for the writes until then.
@@ -611,31 +609,6 @@ impl Partition {
     ) {
         for waiter in self.acks.drain_from(from) {
             sink.complete(cx, waiter, Appended::rejected(error, None));
-        }
-    }
-
-    /// Stops waiting for all appends but those that are stored here and that `keeps` selects.
-    pub(super) fn remove_appends_unless(
-        &mut self,
-        keeps: impl Fn(&PendingAck) -> bool,
-    ) -> Vec<Waiter> {
-        self.acks.remove_unless(keeps)
-    }
-
-    /// Completes the appends of an earlier leadership that the current leader has committed.
-    pub(super) fn complete_committed(
-        &mut self,
-        cx: &mut Context<'_>,
-        log: &ManagedLog,
-        sink: &mut impl AckSink,
-    ) {
-        let committed = self.leader_high_watermark.expect("the leader has confirmed this log");
-        while let Some(ack) = self.acks.pop_replicated(committed) {
-            assert!(ack.end_offset <= log.end_offset(), "a truncated batch is acknowledged");
-            sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
-        }
-        if self.acks.is_empty() {
-            self.drain = Drain::None;
         }
     }
 

@@ -78,11 +78,6 @@ impl ProducePurgatory {
         self.requests.get(slot.request).is_some()
     }
 
-    /// Whether the batch still waits, and no leader could recognise its retry.
-    pub(super) fn lacks_sequence(&self, slot: Slot) -> bool {
-        self.requests.get(slot.request).is_some_and(|it| it.parts[slot.index].sequenced.is_none())
-    }
-
     pub(super) fn rejections(&mut self) -> &mut Rejections<PartitionKey> {
         &mut self.rejections
     }

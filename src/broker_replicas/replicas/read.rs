@@ -4,7 +4,6 @@ use base::{Instant, LeaderEpoch, NodeId, Offset, Token};
 use commitlog::{EndRead, Log, LogState, Read, ReadError, ReadPlan, ReadRequest, SteadyLog};
 use io_api::Part;
 use protocol::ErrorCode;
-use replication_rules::Leader;
 use shard_messages::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
     Follower, Parts, ReadCause, Readiness,
@@ -150,7 +149,7 @@ impl Reader {
         if !is_in_sync && offset == part.offset {
             self.throttle.record_read(now, replica, offset, fetched.bytes);
         }
-        if is_high_watermark_due(leader, follower, part, fetched.high_watermark) {
+        if is_high_watermark_due(follower, part, fetched.high_watermark) {
             fetched.readiness = Readiness::IMMEDIATE;
         }
         Ok(())
@@ -239,14 +238,11 @@ fn read_later(
 /// Whether a follower is sent a high watermark at once, even without records.
 #[inline(always)]
 pub(super) fn is_high_watermark_due(
-    leader: &Leader,
     follower: Follower,
     part: &FetchPartition,
     high_watermark: Offset,
 ) -> bool {
-    // The previous leader may have producers that wait for the outcome of its last batches.
-    let is_awaited = follower.awaits_high_watermark || part.high_watermark < leader.epoch_start();
-    is_awaited && part.high_watermark < high_watermark.min(part.offset)
+    follower.awaits_high_watermark && part.high_watermark < high_watermark.min(part.offset)
 }
 
 #[inline(always)]

@@ -32,7 +32,7 @@ pub(super) fn try_read(
         (Some(follower), Some(leader))
             if leader.has_follower(follower.node) && leader.is_in_isr(follower.node) =>
         {
-            let is_urgent = is_high_watermark_due(leader, follower, part, high_watermark);
+            let is_urgent = is_high_watermark_due(follower, part, high_watermark);
             (part.next_send_offset.max(part.offset), log.written_end_offset(), is_urgent)
         }
         (None, _) if serves_consumer(cx, partition, mode, part) => {

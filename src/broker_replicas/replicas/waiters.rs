@@ -1,7 +1,6 @@
 //! Passes the progress and the results of a partition's appends to their waiters.
 
 use base::{NodeId, Token};
-use protocol::ErrorCode;
 use shard_messages::{AppendResult, Appended, OperationOutput, Reply};
 
 use super::acks::{AckSink, Milestone, Waiter};
@@ -41,12 +40,6 @@ impl AckSink for Waiters<'_> {
 }
 
 impl Waiters<'_> {
-    pub(super) fn fail(&mut self, cx: &mut Context<'_>, waiters: Vec<Waiter>, error: ErrorCode) {
-        for waiter in waiters {
-            self.complete(cx, waiter, Appended::rejected(error, None));
-        }
-    }
-
     #[inline(never)]
     fn complete_other(&mut self, cx: &mut Context<'_>, waiter: Waiter, appended: Appended) {
         let result = if appended.error.is_error() { Err(appended.error) } else { Ok(()) };

@@ -1,11 +1,11 @@
-//! A planned change of leader gives every batch its true outcome (decision 0101).
+//! A planned change of leader stores exactly the acknowledged batches (decision 0101).
 
-use base::{Duration, Offset, ProducerEpoch, ProducerId};
+use base::{Duration, Offset};
 use protocol::{ErrorCode, ProduceRequest};
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::fault::Fault;
 use sim::node::PORT;
-use sim::scripted::{Cluster, Pending, batches, produce_request};
+use sim::scripted::{Cluster, Configs, Pending, batches, produce_request};
 use sim_driver::{Direction, Link, Route};
 
 const OLD: usize = 0;
@@ -14,10 +14,17 @@ const THIRD: usize = 2;
 const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 /// A drain then has many writes to complete.
 const PIPELINING: (&str, &str) = ("corelane.nonidempotent.max.in.flight", "64");
+const CHANGES: [(&str, Change); 3] = [
+    ("election", |it| it.begin_election("t")),
+    ("shutdown", |it| it.runner.begin_stop(OLD)),
+    ("reassignment", |it| it.begin_reassignment("t", &[NEW, THIRD])),
+];
+
+type Change = fn(&mut Cluster);
 
 /// The old leader's successor is the preferred replica.
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::with_brokers(3, &[PIPELINING]);
+fn cluster(configs: Configs<'_>) -> Cluster {
+    let mut cluster = Cluster::with_brokers(3, configs);
     cluster.create_topic("t", &[OLD, NEW, THIRD], &[("min.insync.replicas", "2")]);
     cluster.begin_reassignment("t", &[NEW, OLD, THIRD]);
     cluster.run_ms(2_000);
@@ -25,11 +32,8 @@ fn cluster() -> Cluster {
 }
 
 /// A batch with one record, whose timestamp is `number`.
-fn request(number: i64, acks: i16, is_idempotent: bool) -> ProduceRequest {
+fn request(number: i64, acks: i16) -> ProduceRequest {
     let mut builder = BatchBuilder::new(Offset(0), Compression::None);
-    if is_idempotent {
-        builder = builder.producer(ProducerId(7), ProducerEpoch(0), 0);
-    }
     builder.append(&NewRecord { timestamp: number, key: None, value: None, headers: &[] });
     produce_request("t", acks, &builder.build())
 }
@@ -56,7 +60,7 @@ fn block(cluster: &mut Cluster, (client, server): (usize, usize), direction: Dir
 
 /// Sends a batch per millisecond during `change`, to the old leader until that refuses one. Returns
 /// the acknowledged batches.
-fn write_during(cluster: &mut Cluster, acks: i16, change: fn(&mut Cluster)) -> Vec<i64> {
+fn write_during(cluster: &mut Cluster, acks: i16, change: Change) -> Vec<i64> {
     let connections = [OLD, NEW].map(|node| cluster.connect(node));
     let (mut target, mut waiting, mut acknowledged) = (OLD, Vec::new(), Vec::new());
     for number in 0..550 {
@@ -64,10 +68,7 @@ fn write_during(cluster: &mut Cluster, acks: i16, change: fn(&mut Cluster)) -> V
             change(cluster);
         }
         if number < 300 {
-            waiting.push((
-                number,
-                cluster.send(connections[target], 12, &request(number, acks, false)),
-            ));
+            waiting.push((number, cluster.send(connections[target], 12, &request(number, acks))));
         }
         cluster.run_ms(1);
         let done = Vec::from_iter(waiting.extract_if(.., |(_, it)| cluster.has_response(it)));
@@ -86,14 +87,9 @@ fn write_during(cluster: &mut Cluster, acks: i16, change: fn(&mut Cluster)) -> V
 
 #[test]
 fn exactly_the_acknowledged_batches_are_stored_in_every_planned_change() {
-    let changes: [(_, fn(&mut Cluster)); 3] = [
-        ("election", |it| it.begin_election("t")),
-        ("shutdown", |it| it.runner.begin_stop(OLD)),
-        ("reassignment", |it| it.begin_reassignment("t", &[NEW, THIRD])),
-    ];
-    for (name, change) in changes {
+    for (name, change) in CHANGES {
         for (distant, acks) in [(OLD, -1), (NEW, -1), (THIRD, -1), (OLD, 1), (NEW, 1)] {
-            let cluster = &mut cluster();
+            let cluster = &mut cluster(&[PIPELINING]);
             let link = Link { distance: Duration::from_millis(5), loss_percent: 0 };
             cluster.world().set_link(distant, link);
             let mut acknowledged = write_during(cluster, acks, change);
@@ -117,46 +113,31 @@ fn a_removed_leader_serves_followers_without_a_session() {
 }
 
 #[test]
-fn a_batch_that_the_successor_has_is_acknowledged_once_that_commits_it() {
-    let cluster = &mut cluster();
-    cluster.runner.inject(Fault::Pause(THIRD, Duration::from_millis(2_500))).expect("it pauses");
-    let [plain, idempotent] = [1, 2].map(|number| {
-        cluster.run_ms(5);
-        send(cluster, OLD, &request(number, -1, number == 2))
-    });
-    cluster.run_ms(5);
-    cluster.begin_election("t");
-    cluster.run_ms(250);
-    assert!(cluster.has_response(&idempotent), "its retry is harmless, so it does not wait");
-    assert!(!cluster.has_response(&plain), "an in-sync replica lacks it");
-    assert_eq!([plain, idempotent].map(|it| outcome(cluster, it)), [ErrorCode::NONE, NOT_LEADER]);
-    assert_eq!(stored(cluster), [1, 2]);
-}
-
-#[test]
-fn the_outcome_of_a_batch_does_not_wait_for_a_long_poll() {
-    for pause_ms in [200, 450] {
-        let cluster = &mut cluster();
-        let pause = Fault::Pause(THIRD, Duration::from_millis(pause_ms));
+fn a_drain_that_times_out_leaves_one_request_of_a_connection_in_doubt() {
+    for (name, change) in CHANGES {
+        let cluster = &mut cluster(&[]);
+        let pause = Fault::Pause(THIRD, Duration::from_millis(1_000));
         cluster.runner.inject(pause).expect("it pauses");
-        let write = send(cluster, OLD, &request(1, -1, false));
+        let connection = cluster.connect(OLD);
+        let writes = [1, 2, 3].map(|number| cluster.send(connection, 12, &request(number, -1)));
         cluster.run_ms(5);
-        cluster.begin_election("t");
-        cluster.run_ms(pause_ms + 150);
-        assert!(cluster.has_response(&write), "after a pause of {pause_ms} ms");
-        assert_eq!(outcome(cluster, write), ErrorCode::NONE);
+        change(cluster);
+        cluster.run_ms(250);
+        assert!(writes.iter().all(|it| cluster.has_response(it)), "{name}");
+        assert_eq!(writes.map(|it| outcome(cluster, it)), [NOT_LEADER; 3], "{name}");
+        assert_eq!(stored(cluster), [1], "{name}");
     }
 }
 
 #[test]
 fn a_batch_that_the_successor_lacks_is_refused() {
-    let cluster = &mut cluster();
+    let cluster = &mut cluster(&[]);
     block(cluster, (NEW, OLD), Direction::Responses, 1_000);
-    let write = send(cluster, OLD, &request(1, -1, false));
+    let write = send(cluster, OLD, &request(1, -1));
     cluster.run_ms(5);
     cluster.begin_election("t");
     cluster.run_ms(50);
-    let held = send(cluster, NEW, &request(2, -1, false));
+    let held = send(cluster, NEW, &request(2, -1));
     cluster.run_ms(200);
     assert!(cluster.has_response(&write) && cluster.has_response(&held));
     assert_eq!([write, held].map(|it| outcome(cluster, it)), [NOT_LEADER, ErrorCode::NONE]);
@@ -165,25 +146,12 @@ fn a_batch_that_the_successor_lacks_is_refused() {
 
 #[test]
 fn a_paused_leader_delays_its_successor_only_briefly() {
-    let cluster = &mut cluster();
+    let cluster = &mut cluster(&[]);
     cluster.runner.inject(Fault::Pause(OLD, Duration::from_secs(1))).expect("it pauses");
     cluster.begin_election("t");
     cluster.run_ms(50);
-    let write = send(cluster, NEW, &request(1, 1, false));
+    let write = send(cluster, NEW, &request(1, 1));
     cluster.run_ms(100);
     assert!(cluster.has_response(&write));
     assert_eq!(outcome(cluster, write), ErrorCode::NONE);
-}
-
-#[test]
-fn an_old_leader_that_cannot_reach_its_successor_gives_up() {
-    let cluster = &mut cluster();
-    block(cluster, (THIRD, OLD), Direction::Requests, 1_000);
-    block(cluster, (OLD, NEW), Direction::Requests, 10_000);
-    let write = send(cluster, OLD, &request(1, -1, false));
-    cluster.run_ms(5);
-    cluster.begin_election("t");
-    let waited_ms = cluster.time_until(2_500, 50, |it| it.has_response(&write));
-    assert!(waited_ms >= Some(2_000), "{waited_ms:?}");
-    assert_eq!(outcome(cluster, write), NOT_LEADER);
 }

@@ -8,7 +8,6 @@ use shard_messages::PartitionKey;
 use super::{LogChange, ReplicaManager};
 use crate::context::Context;
 use crate::logs::{InvalidBatches, ReplicaEvent};
-use crate::replicas::partition::Drain;
 use crate::replicas::{FollowerLogs, StreamedLog, StreamedLogs, follower};
 
 impl FollowerLogs for ReplicaManager {
@@ -132,14 +131,10 @@ impl ReplicaManager {
             return Ok(self.apply_without_log(token, data));
         }
         let action = self.followers.apply(cx, logs, partition, token, data);
-        let (end, drain) = (logs[token].end_offset(), partition.drain);
+        let end = logs[token].end_offset();
         let action = action.map_err(|error| self.on_copy_rejected(token, &error))?;
         let end = action.is_none().then_some(end);
         match action {
-            None if drain == Drain::AwaitingOutcomes => {
-                self.on_log_changed(token, LogChange::Any);
-                self.acknowledge_committed(cx, token);
-            }
             None => self.on_log_changed(token, LogChange::Any),
             Some(action) => self.truncate_follower(cx, token, action),
         }
@@ -209,11 +204,7 @@ impl ReplicaManager {
     fn truncate_follower(&mut self, cx: &mut Context<'_>, token: Token, action: OutOfRangeAction) {
         let partition = &self.partitions[token];
         assert!(partition.is_follower(), "a replica that does not follow truncates its log");
-        match action {
-            OutOfRangeAction::Continue => {}
-            OutOfRangeAction::Truncate(end) => self.fail_beyond(cx, token, end),
-            OutOfRangeAction::ResetTo(_) => self.fail_beyond(cx, token, Offset(0)),
-        }
+        debug_assert!(!partition.has_waiters(), "a truncation may remove an unanswered append");
         self.storage.truncate(cx, token, action);
     }
 

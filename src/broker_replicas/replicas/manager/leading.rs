@@ -75,15 +75,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns whether the follower is in the ISR of all these partitions, and knows that the
-    /// records of earlier leaders are committed. Each has its log, if that was found before.
+    /// Returns whether the follower is in the ISR of all these partitions. Each has its log, if
+    /// that was found before.
     pub(super) fn record_progress<'a>(
         &mut self,
         cx: &mut Context<'_>,
         by: Follower,
         parts: impl ExactSizeIterator<Item = (&'a FetchPartition, Token)>,
     ) -> bool {
-        let mut unsettled = parts.len();
+        let mut outside_isr = parts.len();
         for (part, last) in parts {
             let Some(token) = self.logs().find_again(part.key, last) else { continue };
             let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
@@ -95,10 +95,8 @@ impl ReplicaManager {
             else {
                 continue;
             };
-            let is_settled = partition
-                .followers()
-                .is_some_and(|it| it.is_in_isr(by.node) && part.high_watermark >= it.epoch_start());
-            unsettled -= usize::from(is_settled);
+            outside_isr -=
+                usize::from(partition.followers().is_some_and(|it| it.is_in_isr(by.node)));
             if has_regressed || self.operations.has_deletions() {
                 if has_regressed {
                     // A late request from a closed connection. The follower's session corrects it.
@@ -113,7 +111,7 @@ impl ReplicaManager {
                 self.advance(cx, token);
             }
         }
-        unsettled == 0
+        outside_isr == 0
     }
 
     #[inline]

@@ -189,7 +189,6 @@ impl TierLogs<'_> {
     /// Empties the log of a follower whose leader has no remote records, and starts at `start`.
     pub fn reset_follower(&mut self, cx: &mut Context<'_>, request: RebuildRequest, start: Offset) {
         if let Some(token) = self.0.serving(request.key).filter(|_| self.awaits_rebuild(request)) {
-            self.0.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             self.0.storage.truncate(cx, token, OutOfRangeAction::ResetTo(start));
             self.0.apply_log_updates(cx);
         }
