@@ -16,6 +16,7 @@ mod snapshot;
 mod snapshot_writer;
 mod transactions;
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub use idle::IDLE_PRODUCER_BYTES;
 pub use snapshot::{
     BadSnapshot, SNAPSHOT_HEADER_BYTES, count_snapshot, format_snapshot, parse_snapshot,
 };
-pub(crate) use snapshot::{SnapshotEntry, SnapshotReader};
+pub(crate) use snapshot::{SnapshotEntry, SnapshotReader, format_with_batches, parse_with_batches};
 pub(crate) use snapshot_writer::{SnapshotContent, SnapshotWriter};
 
 /// The largest file with producers that is read in one piece. Kafka cannot load a larger one.
@@ -102,14 +103,15 @@ impl Producers {
     /// [`Self::estimate_write_times`].
     pub(crate) fn from_snapshot(
         offset: Offset,
-        states: Vec<ProducerState>,
+        bytes: &Bytes,
         now_ms: i64,
         expiration_ms: i64,
-    ) -> Self {
-        let mut producers = Self::empty(offset);
+    ) -> Result<Self, BadSnapshot> {
+        let ((states, earlier), mut producers) = (parse_with_batches(bytes)?, Self::empty(offset));
         states.into_iter().for_each(|state| producers.load(SnapshotEntry::Producer(state)));
+        earlier.into_iter().for_each(|batch| producers.load(SnapshotEntry::EarlierBatch(batch)));
         producers.finish_loading(now_ms, expiration_ms);
-        producers
+        Ok(producers)
     }
 
     /// Adds an entry of a snapshot. [`Self::finish_loading`] must follow the last one.
@@ -205,7 +207,7 @@ impl Producers {
     }
 
     /// Keeps the batches within `offsets` that were known before a truncation. The reload may have
-    /// started from a snapshot, which lacks them.
+    /// started from a snapshot that lacks them.
     pub(crate) fn inherit(&mut self, previous: &Self, offsets: Range<Offset>) {
         self.inherited.merge(&previous.inherited, offsets.clone());
         for batch in previous.cached_batches().filter(|it| offsets.contains(&it.last_offset)) {
@@ -260,7 +262,7 @@ impl Producers {
     }
 
     /// Keeps the cached batches of `replayed` for the producers on which both states agree. A
-    /// snapshot has only the last one.
+    /// snapshot restores only the last one to the cache.
     pub(crate) fn keep_batches_of(&mut self, replayed: &Self) {
         self.inherited.continue_from(&replayed.inherited, self.snapshot_end);
         for (id, entry) in replayed.entries().filter(|(_, entry)| entry.exceeds_snapshot()) {
@@ -379,32 +381,37 @@ impl Producers {
         self.active_states().chain(self.idle.iter().rev().map(IdleEntry::state))
     }
 
-    /// The snapshot to write at the log end `offset`, unless there is one already.
-    pub(crate) fn snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
-        self.snapshot_with(offset, Vec::new())
+    /// The content of a snapshot, even if none is due.
+    pub(crate) fn format_snapshot(&self) -> Bytes {
+        format_with_batches(self.states().collect(), &self.earlier_batches())
     }
 
-    /// The snapshot of a log that closes. It also has the batches that producers may still retry.
-    pub(crate) fn final_snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
-        self.snapshot_with(offset, self.earlier_batches())
+    /// The same, unless the producers alone exceed `bytes_max`.
+    pub(crate) fn format_small_snapshot(&self, bytes_max: usize) -> Option<Bytes> {
+        (self.count() * snapshot::ENTRY_BYTES <= bytes_max).then(|| self.format_snapshot())
     }
 
-    /// Its content, even if no snapshot is due. `None` if the producers alone exceed `bytes_max`.
-    pub(crate) fn format_final_snapshot(&self, bytes_max: usize) -> Option<Bytes> {
-        let format =
-            || snapshot::format_with_batches(self.states().collect(), &self.earlier_batches());
-        (self.count() * snapshot::ENTRY_BYTES <= bytes_max).then(format)
-    }
-
+    /// The batches that producers may still retry, besides their last ones. If there are too many,
+    /// the latest writers have priority, and the idle ones have the least.
     fn earlier_batches(&self) -> Vec<ProducerState> {
-        let known = self.cached_batches().chain(self.inherited.states());
+        let active = self.active.iter().filter(|(_, entry)| !entry.fits_snapshot());
+        let mut active = Vec::from_iter(active.map(|(id, it)| Reverse((it.last_offset(), *id))));
+        if active.len() > INHERITED_MAX {
+            active.select_nth_unstable(INHERITED_MAX);
+            active.truncate(INHERITED_MAX);
+        }
+        active.sort_unstable();
+        let active = active.iter().flat_map(|Reverse((_, id))| self.active[id].earlier_states(*id));
+        let idle = self.idle.untrimmed().flat_map(|(id, entry)| entry.earlier_states(id));
+        let known = active.chain(self.inherited.states()).chain(idle);
         let mut earlier = Vec::from_iter(known.take(INHERITED_MAX));
         earlier.sort_unstable_by_key(|batch| batch.last_offset);
         earlier.dedup();
         earlier
     }
 
-    fn snapshot_with(&mut self, offset: Offset, earlier: Vec<ProducerState>) -> Option<Snapshot> {
+    /// The snapshot to write at the log end `offset`, unless there is one already.
+    pub(crate) fn snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
         if offset <= self.snapshot_end {
             return None;
         }
@@ -414,11 +421,10 @@ impl Producers {
             "a snapshot has the producer of every open transaction"
         );
         let content = match self.count() {
-            0..=snapshot::SLICE_ENTRIES => SnapshotContent::Formatted(
-                snapshot::format_with_batches(self.states().collect(), &earlier),
-            ),
+            0..=snapshot::SLICE_ENTRIES => SnapshotContent::Formatted(self.format_snapshot()),
             count => {
                 let (active, idle) = (self.active_states().collect(), self.idle.freeze());
+                let earlier = self.earlier_batches();
                 SnapshotContent::Frozen(Arc::new(Frozen { count, active, idle, earlier }))
             }
         };

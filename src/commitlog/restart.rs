@@ -6,7 +6,7 @@ use io_api::FileRef;
 use records::NO_SEQUENCE;
 
 use crate::epochs::Epochs;
-use crate::producers::{BadSnapshot, ProducerState, format_snapshot, parse_snapshot};
+use crate::producers::{BadSnapshot, ProducerState, format_with_batches, parse_with_batches};
 
 /// The leader epochs and the producer state of the records below an offset.
 #[derive(Clone, Debug)]
@@ -57,8 +57,10 @@ impl RestartPoint {
         epochs.truncate_from_end(offset);
         epochs.truncate_from_start(log_start);
         let log_start = epochs.start().ok_or(BadRestartPoint::NoEpochs)?;
-        let states = parse_snapshot(snapshot)?.into_iter().filter_map(|it| state_below(it, offset));
-        let snapshot = SnapshotSource::Content(format_snapshot(states.collect()));
+        let (states, mut earlier) = parse_with_batches(snapshot)?;
+        let states = states.into_iter().filter_map(|it| state_below(it, offset));
+        earlier.retain(|batch| batch.last_offset < offset);
+        let snapshot = SnapshotSource::Content(format_with_batches(states.collect(), &earlier));
         Ok(Self { log_start, offset, epochs, snapshot })
     }
 

@@ -13,9 +13,7 @@ use records::NO_TIMESTAMP;
 use crate::epochs::Runs;
 use crate::index::{TIME_ENTRY_BYTES, TimeEntry};
 use crate::names;
-use crate::producers::{
-    Producers, SNAPSHOT_BYTES_MAX, SnapshotReader, format_snapshot, parse_snapshot,
-};
+use crate::producers::{Producers, SNAPSHOT_BYTES_MAX, SnapshotReader};
 use crate::scan::Scanner;
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step};
@@ -172,8 +170,9 @@ impl UploadLoader {
                 self.read(segments, end, index - 1, Stage::Snapshot(Box::default()), out);
             }
             snapshot => {
-                let states = snapshot.and_then(|it| parse_snapshot(&it).ok()).unwrap_or_default();
-                let state = Producers::from_snapshot(base, states, now.wall_ms, expiration_ms);
+                let load =
+                    |it| Producers::from_snapshot(base, &it, now.wall_ms, expiration_ms).ok();
+                let state = snapshot.and_then(load).unwrap_or_else(|| Producers::empty(base));
                 self.replay_from(segments, end, index, state, out);
             }
         }
@@ -194,7 +193,7 @@ impl UploadLoader {
         }
         let partition = segments.partition();
         tracing::warn!(%partition, offset = %end, "rebuilt a missing or invalid producer snapshot");
-        self.rebuilt = Some((end, format_snapshot(producers.states().collect())));
+        self.rebuilt = Some((end, producers.format_snapshot()));
         self.ready.clone_from(&self.rebuilt);
     }
 

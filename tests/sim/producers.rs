@@ -68,7 +68,7 @@ pub(crate) enum Next {
 pub(crate) enum SequenceError {
     /// An earlier batch has failed, or the batch has an old producer id.
     Expected,
-    /// A crash may have lost acknowledged batches, or the state of all but the last.
+    /// A power loss may have lost acknowledged batches.
     StateLost,
     /// A bug in the broker.
     Unexplained,
@@ -202,12 +202,7 @@ impl Producer {
         }
         let predates_power_loss = queue.acknowledged_in.is_some_and(|known| known != cycle);
         let may_be_lost = predates_power_loss && !partition.is_synced;
-        // A producer snapshot keeps only the last batch, so after a restart the broker may not
-        // recognise the retry of an earlier one.
-        let predates_restart = |pending: &Pending| pending.floor.predates_restart(partition);
-        let may_be_forgotten =
-            queue.pending.len() > 1 && queue.pending.iter().take(2).all(predates_restart);
-        if !may_be_lost && !may_be_forgotten {
+        if !may_be_lost {
             return SequenceError::Unexplained;
         }
         // The outcome of the pending batches stays unknown.

@@ -495,8 +495,7 @@ impl Log {
         let end_offset = self.end_offset();
         if !self.lifecycle.is_sealing() {
             self.lifecycle.apply(Input::Seal);
-            self.sealer
-                .push(self.segments.active_as_rolled(), self.producers.final_snapshot(end_offset));
+            self.sealer.push(self.segments.active_as_rolled(), self.producers.snapshot(end_offset));
             self.seal_next(out);
         }
         self.update_damage_record(out);

@@ -24,7 +24,7 @@ impl Log {
         });
         let whole = |name, content| FileEnd { name, position: 0, content };
         let epochs = whole(names::LEADER_EPOCH_CHECKPOINT.to_owned(), self.epochs.stored());
-        let snapshot = self.producers.format_final_snapshot(END_BYTES_MAX);
+        let snapshot = self.producers.format_small_snapshot(END_BYTES_MAX);
         let snapshot = snapshot.map(|it| whole(names::segment_name(end, names::SNAPSHOT), it));
         let ends = indexes.into_iter().chain([epochs]).chain(snapshot).collect();
         let (topic_id, first_timestamp) = (self.topic_id, self.segments.first_timestamp());

@@ -233,7 +233,7 @@ impl Entry {
             producer_id,
             producer_epoch: self.epoch,
             last_sequence: last.map_or(NO_SEQUENCE, |span| span.last_sequence),
-            last_offset: last.map_or(Offset(-1), |span| span.last_offset),
+            last_offset: self.last_offset(),
             offset_delta: last.map_or(0, |span| span.offset_delta),
             last_timestamp: self.last_timestamp,
             coordinator_epoch: self.coordinator_epoch,
@@ -316,6 +316,11 @@ impl Entry {
         } else {
             self.count -= 1;
         }
+    }
+
+    /// −1 for none in this epoch.
+    pub(super) fn last_offset(&self) -> Offset {
+        self.last().map_or(Offset(-1), |span| span.last_offset)
     }
 
     pub(super) fn last_timestamp(&self) -> i64 {

@@ -78,10 +78,10 @@ impl IdleProducers {
         self.chunks.iter().flat_map(|chunk| chunk.entries.iter())
     }
 
-    /// The producers that keep more than their last batch.
+    /// The producers that keep more than their last batch, from the highest id down.
     pub(super) fn untrimmed(&self) -> impl Iterator<Item = (ProducerId, Entry)> {
-        let chunks = self.chunks.iter().filter(|chunk| chunk.summary.untrimmed > 0);
-        let entries = chunks.flat_map(|chunk| chunk.entries.iter());
+        let chunks = self.chunks.iter().rev().filter(|chunk| chunk.summary.untrimmed > 0);
+        let entries = chunks.flat_map(|chunk| chunk.entries.iter().rev());
         entries.filter_map(|it| Some((it.id, **it.untrimmed.as_ref()?)))
     }
 

@@ -109,7 +109,7 @@ pub fn format_snapshot(states: Vec<ProducerState>) -> Bytes {
     format_with_batches(states, &[])
 }
 
-pub(super) fn format_with_batches(
+pub(crate) fn format_with_batches(
     mut states: Vec<ProducerState>,
     earlier: &[ProducerState],
 ) -> Bytes {
@@ -128,13 +128,19 @@ pub(super) fn format_with_batches(
 /// # Errors
 /// See [`BadSnapshot`].
 pub fn parse_snapshot(bytes: &Bytes) -> Result<Vec<ProducerState>, BadSnapshot> {
-    let mut states = Vec::with_capacity(bytes.len() / ENTRY_BYTES);
-    SnapshotReader::default().parse(bytes, true, |entry| {
-        if let SnapshotEntry::Producer(state) = entry {
-            states.push(state);
-        }
+    Ok(parse_with_batches(bytes)?.0)
+}
+
+/// The producers of a snapshot, and the earlier batches that follow them.
+pub(crate) fn parse_with_batches(
+    bytes: &Bytes,
+) -> Result<(Vec<ProducerState>, Vec<ProducerState>), BadSnapshot> {
+    let (mut states, mut earlier) = (Vec::with_capacity(bytes.len() / ENTRY_BYTES), Vec::new());
+    SnapshotReader::default().parse(bytes, true, |entry| match entry {
+        SnapshotEntry::Producer(state) => states.push(state),
+        SnapshotEntry::EarlierBatch(batch) => earlier.push(batch),
     })?;
-    Ok(states)
+    Ok((states, earlier))
 }
 
 /// The number of producers in a snapshot that starts with `header`. The CRC is not checked.

@@ -12,7 +12,7 @@ use records::{Batch, BatchBuilder, BatchHeader, Compression, NewRecord};
 
 use super::expiry::BACKDATED_MAX;
 use super::*;
-use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, clean, kafka_log};
+use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, as_read_by_kafka, clean, kafka_log};
 use crate::{Checkpoints, LogConfig};
 
 const SNAPSHOTS: [i64; 7] = [21, 42, 63, 84, 105, 128, 134];
@@ -42,15 +42,6 @@ fn kafka_states(offset: i64) -> Vec<ProducerState> {
     let mut states = parse_snapshot(&content).expect("Kafka wrote it");
     states.sort_by_key(|state| state.producer_id);
     states
-}
-
-/// Removes the earlier batches that follow the producers in the last snapshot.
-fn as_read_by_kafka(mut disk: Disk) -> Disk {
-    let last = disk.files.get_mut(&Bench::path(&snapshot_name(FIXTURE_END.0))).expect("it exists");
-    let bytes = Bytes::from(std::mem::take(last));
-    *last = format_snapshot(parse_snapshot(&bytes).expect("it is valid")).to_vec();
-    assert!(bytes[snapshot::CRC_AT.end..].starts_with(&last[snapshot::CRC_AT.end..]));
-    disk
 }
 
 pub(super) fn batch_of(
@@ -168,6 +159,44 @@ fn the_batches_of_an_earlier_leader_are_remembered_within_limits() {
 
     let producers = elected(2_001);
     assert_eq!([4, 5].map(|id| retry(&producers, id, 0)), ["after 10", "at 5"]);
+}
+
+#[test]
+fn the_last_five_batches_outlast_crashes_at_any_distance_from_a_roll() {
+    let config = LogConfig { segment_bytes: 300, ..LogConfig::default() };
+    let mut bench = Bench::create(config.clone());
+    for last in 0..14 {
+        let batch = batch_of(Offset(last.into()), (1, 0), last, 1, 0);
+        bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
+        bench.run();
+        let found =
+            Checkpoints { recovery_point: bench.log.recovery_point(), ..Default::default() };
+        let mut disk = bench.disk.clone();
+        // The second start finds the snapshot that the first has written.
+        for start in 1..=2 {
+            let killed = Bench::open(disk, config.clone(), found);
+            for sequence in (last - 4).max(0)..=last {
+                let checked = killed.log.check_producer(&header_of((1, 0), sequence, 1));
+                assert_eq!(verdict(checked), format!("at {sequence}"), "of {last}, start {start}");
+            }
+            disk = killed.disk;
+        }
+    }
+    assert!(bench.log.recovery_point() >= Offset(8), "it has sealed several segments");
+}
+
+#[test]
+fn a_full_snapshot_keeps_the_batches_of_the_latest_writers() {
+    let (mut producers, mut offsets) = (Producers::default(), (0..).map(Offset));
+    for sequence in 0..5 {
+        for (id, offset) in (0..3_000).zip(&mut offsets) {
+            producers.append(0, batch_of(offset, (id, 0), sequence, 1, 0).header(), &Bytes::new());
+        }
+    }
+    let bytes = producers.format_snapshot();
+    let loaded = Producers::from_snapshot(Offset(15_000), &bytes, 0, 1).expect("it is valid");
+    let retries = [499, 500, 2_999].map(|id| verdict(loaded.check(&header_of((id, 0), 0, 1))));
+    assert_eq!(retries, ["after 4", "at 500", "at 2999"]);
 }
 
 #[test]
@@ -319,7 +348,7 @@ fn a_marker_fences_its_producer_without_making_it_a_writer() {
     let mut bytes = Vec::new();
     producers.encode(&mut bytes);
     let decoded = Producers::decode(&mut Reader::new(bytes.into()), Offset(0)).unwrap();
-    let loaded = Producers::from_snapshot(Offset(1), producers.states().collect(), 0, 1);
+    let loaded = Producers::from_snapshot(Offset(1), &producers.format_snapshot(), 0, 1).unwrap();
     producers.expire(1, 1);
     assert_eq!([decoded, loaded, producers].map(|it| it.writer_count()), [1, 1, 0]);
 }
@@ -850,7 +879,7 @@ proptest! {
         sent in proptest::collection::vec((0..3_i64, -1..2_i16, 0..3_i32, 1..4_usize), 0..10),
         now_ms in prop_oneof![Just(i64::MIN), Just(i64::MAX), Just(0)],
     ) {
-        let mut producers = Producers::from_snapshot(Offset(7), states, now_ms, 1_000);
+        let mut producers = Producers::from_snapshot(Offset(7), &format_snapshot(states), now_ms, 1_000).unwrap();
         for (index, (id, epoch, sequence, records)) in (0..).zip(sent) {
             let batch = batch_of(Offset(index * 10), (id, epoch), sequence, records, 0);
             let _ = producers.check(batch.header());

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use records::BatchHeader;
 
 use crate::aborted::Aborted;
-use crate::producers::{BadSnapshot, Producers, parse_snapshot};
+use crate::producers::{BadSnapshot, Producers};
 
 #[derive(Debug, Default)]
 pub(super) struct Rebuild {
@@ -88,9 +88,7 @@ impl Rebuild {
         offset: Offset,
         bytes: &Bytes,
     ) -> Result<(), BadSnapshot> {
-        let states = parse_snapshot(bytes);
-        let load = |states| Producers::from_snapshot(offset, states, now.wall_ms, expiration_ms);
-        self.on_loaded(offset, states.map(load))
+        self.on_loaded(offset, Producers::from_snapshot(offset, bytes, now.wall_ms, expiration_ms))
     }
 
     /// The same for a snapshot that the caller has parsed.

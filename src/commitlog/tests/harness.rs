@@ -397,3 +397,17 @@ pub(crate) fn appended(batch: &Batch) -> AppendBatch {
 pub(crate) fn io_error(kind: IoErrorKind) -> IoError {
     IoError { kind, action: "test", subject: "a file".to_owned(), cause: format!("{kind:?}") }
 }
+
+/// Removes the earlier batches that follow the producers in each snapshot.
+pub(crate) fn as_read_by_kafka(mut disk: Disk) -> Disk {
+    for (path, content) in &mut disk.files {
+        if path.extension().is_some_and(|it| it == "snapshot") {
+            let bytes = Bytes::from(std::mem::take(content));
+            *content = crate::format_snapshot(crate::parse_snapshot(&bytes).expect("it is valid"))
+                .to_vec();
+            // Only the CRC differs before them.
+            assert!(bytes[6..].starts_with(&content[6..]));
+        }
+    }
+    disk
+}

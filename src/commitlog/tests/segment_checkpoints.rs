@@ -7,7 +7,7 @@ use bytes::Bytes;
 use io_api::{FileEffect, IoErrorKind, Tuning};
 use records::{Batch, BatchBuilder, Compression, NewRecord};
 
-use super::harness::{Bench, Disk, appended, clean, kafka_log};
+use super::harness::{Bench, Disk, appended, as_read_by_kafka, clean, kafka_log};
 use crate::{Case, CheckpointName, Checkpoints, LogConfig, LogEvent, LogState, SegmentCheckpoint};
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -81,7 +81,7 @@ fn assert_equals_full_scan(disk: &Disk, config: &LogConfig, batches: &[Batch]) {
             (bench.log.recovery_point().0..=end_offset.0)
                 .map(|it| bench.log.first_unstable_offset(Offset(it))),
         );
-        (end_offset, retries, stable, without_checkpoints(bench.close()).files)
+        (end_offset, retries, stable, as_read_by_kafka(without_checkpoints(bench.close())).files)
     });
     assert_eq!((resumed.0, &resumed.1, &resumed.2), (scanned.0, &scanned.1, &scanned.2));
     for (path, content) in &scanned.3 {

@@ -4,6 +4,8 @@ use base::{NodeId, ProducerEpoch, ProducerId};
 use records::{ControlKey, ControlType, end_transaction_marker};
 
 use super::*;
+use crate::producers::Producers;
+use crate::restart::SnapshotSource;
 use crate::{
     BadRestartPoint, ClosedSegment, NextSegment, ProducerState, RestartPoint, Tiering,
     parse_aborted, parse_epochs, parse_snapshot,
@@ -460,6 +462,15 @@ fn a_missing_or_damaged_snapshot_is_rebuilt_for_the_upload() {
             assert_eq!(content(&bench, &upload.producer_snapshot), intact.files[&path(end)]);
         }
     }
+}
+
+#[test]
+fn a_restart_point_keeps_the_earlier_batches_of_producers() {
+    let SnapshotSource::Content(snapshot) = point_at(0, 8).snapshot else { panic!("it is read") };
+    let producers = Producers::from_snapshot(Offset(8), &snapshot, 0, 1).expect("it is valid");
+    let retry =
+        |offset| producers.check(batch_at(offset).header()).map(|it| it.map(|it| it.first_offset));
+    assert_eq!([5, 6, 7].map(retry), [5, 6, 7].map(|it| Ok(Some(Offset(it)))));
 }
 
 #[test]

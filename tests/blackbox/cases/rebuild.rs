@@ -142,7 +142,7 @@ fn displayed(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// The producers of a snapshot, without the earlier batches that follow them after a graceful stop.
+/// The producers of a snapshot, without the earlier batches that follow them.
 fn counted_entries(snapshot: &[u8]) -> &[u8] {
     let count = u32::from_be_bytes(*snapshot[6..].first_chunk().expect("it has a header"));
     &snapshot[6..10 + 46 * count as usize]
@@ -168,7 +168,7 @@ fn assert_same(reference: &Path, own: &Path, end: i64) {
         }
         let other = own.join(path.file_name().expect("a file name"));
         let [expected, found] = [path, &other].map(|it| fs::read(it).expect("reading"));
-        let same = match path.ends_with(format!("{end:020}.snapshot")) {
+        let same = match path.extension().is_some_and(|it| it == "snapshot") {
             true => counted_entries(&expected) == counted_entries(&found),
             false => expected == found,
         };

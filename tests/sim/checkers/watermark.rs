@@ -32,10 +32,6 @@ impl Floor {
         self.incarnation != partition.incarnation || partition.is_deleting
     }
 
-    pub(crate) fn predates_restart(self, partition: &PartitionHistory) -> bool {
-        self.process_epoch != partition.process_epoch
-    }
-
     /// The lowest valid high watermark, unless a power loss may have lowered it.
     pub(crate) fn end(self, partition: &PartitionHistory) -> Option<i64> {
         self.applies(partition).then_some(self.end)

@@ -365,7 +365,7 @@ impl Producer {
         errors: &[(BatchId, ErrorCode)],
     ) -> Option<ErrorCode> {
         const OUT_OF_ORDER: ErrorCode = ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
-        // A producer snapshot keeps only the last batch, so a retry of an earlier one can fail.
+        // The retry of a batch that the leader does not cache can fail.
         let leader = cx.responder();
         let retries =
             errors.iter().filter(|it| it.1 == OUT_OF_ORDER && self.resent.contains(&it.0));

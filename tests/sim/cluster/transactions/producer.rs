@@ -114,7 +114,7 @@ impl Actor<Ledger> for Producer {
             && self.is_retry
             && self.has_pipelined
         {
-            // A later batch of the pipeline got in first, or a restart kept only the last batch.
+            // A later batch of the pipeline got in first.
             self.give_up();
         } else {
             let may_be_fenced =
