@@ -31,7 +31,7 @@ pub(crate) const ASSIGNMENT_SLICE: Tunable = Tunable::new("assignment", 8, SLICE
 /// A value of `group.consumer.assignors`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Balances the number of partitions, in all and of each topic, with few moves.
+    /// Balances the number of partitions, with few moves, and spreads each topic without more.
     Uniform,
     /// Gives each subscriber a contiguous range of each topic, which co-partitions topics.
     Range,
@@ -212,9 +212,10 @@ impl Computation {
     fn spread(&mut self) -> (Stage, usize) {
         match self.stage {
             Stage::Count { member } if member < self.members.len() => {
-                for (id, _) in &self.results[member] {
+                for (id, index) in &self.results[member] {
                     let topic = self.topic_index[id];
-                    self.spreader.count((self.topics[topic].pool, topic), member);
+                    let Topic { pool, keepers, .. } = &self.topics[topic];
+                    self.spreader.count((*pool, topic), member, keepers[*index as usize]);
                 }
                 (Stage::Count { member: member + 1 }, self.results[member].len())
             }

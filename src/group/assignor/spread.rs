@@ -3,6 +3,9 @@
 //! A member with too many partitions of a topic swaps one for a partition of another topic of the
 //! same pool, of which it has fewer than its partner. That keeps the totals, and lowers the sum of
 //! the squared counts. Only counts are swapped, so a partition that need not move stays.
+//!
+//! No swap makes a member revoke more partitions than the totals demand. It only changes which ones
+//! the member receives or gives up. After a departure, the others therefore keep all that they had.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -22,6 +25,10 @@ pub(super) struct Spreader {
     subscribers: Vec<Vec<usize>>,
     /// By topic and member. No count is 0.
     counts: Vec<Map<usize, usize>>,
+    /// The counts of the previous assignment, by topic and member.
+    old_counts: Map<(usize, usize), usize>,
+    /// The members that receive or give up a partition. The others cannot swap.
+    affected: base::Set<usize>,
     /// The topics of which a member has partitions, by pool and member.
     held: Map<(usize, usize), SortedSet<usize>>,
     changed: base::Set<usize>,
@@ -52,10 +59,16 @@ impl Spreader {
         self.subscribers.push(subscribers);
     }
 
-    /// Counts one partition of a member.
-    pub(super) fn count(&mut self, (pool, topic): (usize, usize), member: usize) {
+    /// Counts one partition of a member. `keeper` has had it before.
+    pub(super) fn count(&mut self, place: (usize, usize), member: usize, keeper: Option<usize>) {
         self.work_left += WORK_PER_PARTITION;
-        self.add((pool, topic), member);
+        self.add(place, member);
+        if let Some(keeper) = keeper {
+            *self.old_counts.entry((place.1, keeper)).or_default() += 1;
+        }
+        if keeper != Some(member) {
+            self.affected.extend(keeper.into_iter().chain([member]));
+        }
     }
 
     /// Makes a swap or begins the next visit. Returns the work done, or `None` at the end.
@@ -99,9 +112,8 @@ impl Spreader {
         let (pool, partitions) = (topics[topic].pool, topics[topic].keepers.len());
         let subscribers = &self.subscribers[pool];
         let share = partitions.div_ceil(subscribers.len().max(1));
-        // A quarter more than an even share is not worth a move.
-        let tolerated = share.max(5 * partitions / (4 * subscribers.len().max(1)));
-        let mut givers = Vec::from_iter(counts.keys().copied().filter(|it| counts[it] > tolerated));
+        let can_give = |member: &usize| counts[member] > share && self.affected.contains(member);
+        let mut givers = Vec::from_iter(counts.keys().copied().filter(can_give));
         if givers.is_empty() {
             return counts.len() / 4;
         }
@@ -109,7 +121,8 @@ impl Spreader {
         let has_other_topic = |member: &&usize| {
             self.held.get(&(pool, **member)).is_some_and(|it| it.iter().any(|it| *it != topic))
         };
-        let takers = subscribers.iter().filter(has_other_topic);
+        let takers = subscribers.iter().filter(|it| self.affected.contains(*it));
+        let takers = takers.filter(has_other_topic);
         let takers = takers.map(|it| Reverse((self.count_of(topic, *it), *it))).collect();
         let cost = subscribers.len();
         self.visit = Visit { topic, pool, share, givers, takers, skipped: Vec::new() };
@@ -133,6 +146,8 @@ impl Spreader {
         let offered = self.held[&(pool, taker)].iter().copied().find(|other| {
             cost += 1;
             self.count_of(*other, taker) > self.count_of(*other, giver)
+                && self.swaps_freely(giver, topic, *other)
+                && self.swaps_freely(taker, *other, topic)
         });
         let Some(other) = offered else {
             self.visit.skipped.push(entry);
@@ -143,6 +158,12 @@ impl Spreader {
         self.visit.takers.push(Reverse((taken + 1, taker)));
         self.last_swap = self.visits;
         cost + 8
+    }
+
+    /// Whether a member gives a partition that is new to it, or takes one back that it has had.
+    fn swaps_freely(&self, member: usize, given: usize, taken: usize) -> bool {
+        let old = |topic| self.old_counts.get(&(topic, member)).copied().unwrap_or(0);
+        self.count_of(given, member) > old(given) || self.count_of(taken, member) < old(taken)
     }
 
     fn count_of(&self, topic: usize, member: usize) -> usize {

@@ -115,7 +115,9 @@ fn each_topic_is_spread_while_members_join_and_leave() {
             assert!((102 / count..=102_usize.div_ceil(count)).contains(&target.len()));
             for (letter, size) in (b'a'..).zip(sizes.iter().map(|it| *it as usize)) {
                 let held = target.iter().filter(|(topic, _)| topic.0[0] == letter).count();
-                assert!(held <= size.div_ceil(count).max(5 * size / (4 * count)), "{count}");
+                // The last member that leaves has too few partitions to keep each topic even.
+                let even = size.div_ceil(count).max(5 * size / (4 * count));
+                assert!(held <= even + usize::from(count == 29), "{count}");
             }
         }
         for (index, target) in targets.iter().enumerate() {
@@ -124,5 +126,25 @@ fn each_topic_is_spread_while_members_join_and_leave() {
             needed += target.len().saturating_sub(old.len());
         }
     }
-    assert!(10 * moves <= 11 * needed, "{moves} moves, where the totals need {needed}");
+    assert_eq!(moves, needed, "spreading adds no move");
+}
+
+#[test]
+fn a_departure_moves_only_the_partitions_of_that_member() {
+    let mut random = Random::new(1);
+    for round in 0..100 {
+        let sizes = Vec::from_iter((0..2 + random.below(25)).map(|_| 1 + random.below(12) as i32));
+        let (image, topics) = (image(&sizes), String::from_iter('a'..='z'));
+        let mut targets = assign(Assignor::Uniform, &image, &[&*topics; 10], &Vec::new()).0;
+        for count in (1..10).rev() {
+            targets.remove(random.below(count + 1) as usize);
+            let members = vec![&*topics; targets.len()];
+            let after = assign(Assignor::Uniform, &image, &members, &targets).0;
+            for (old, new) in targets.iter().zip(&after) {
+                assert!(old.iter().all(|it| new.contains(it)), "round {round}, {count} members");
+            }
+            assert_eq!(assign(Assignor::Uniform, &image, &members, &after).0, after);
+            targets = after;
+        }
+    }
 }
