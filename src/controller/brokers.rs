@@ -246,6 +246,7 @@ pub fn heartbeat(
     }
     records.extend(damage::on_heartbeat(image, broker, request));
     records.extend(static_defaults::on_heartbeat(image, request));
+    records.extend(crate::weak_writes::on_heartbeat(image, request));
     let is_fenced = matches!(next, State::Fenced | State::ShutdownNow);
     let should_shut_down = next == State::ShutdownNow;
     let response = BrokerHeartbeatResponse {
@@ -424,6 +425,7 @@ pub fn unregister_broker(
     );
     records.extend(damage::deletion(image, id));
     records.extend(static_defaults::deletion(image, id));
+    records.extend(crate::weak_writes::deletion(image, id));
     records.push(v0(UnregisterBrokerRecord {
         broker_id: id.0,
         broker_epoch: broker.epoch,

@@ -22,11 +22,12 @@ mod verdicts;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use base::{Duration, Instant, NodeId, SortedMap, millis};
+use base::{Duration, Instant, NodeId, SortedMap, SortedSet, millis};
 use metadata::{
-    Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord,
+    Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord, WeakAcks,
 };
-use protocol::health::{DemotionMode, HealthReport, STALL_TIMEOUT};
+use protocol::health::{DecidedOffset, DemotionMode, HealthReport, STALL_TIMEOUT};
+use protocol::replica_logs::PartitionId;
 use protocol::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use self::diagnosis::{Diagnoser, Threshold};
@@ -75,6 +76,8 @@ pub struct BrokerHealth {
     verdicts: Verdicts,
     /// The brokers that have exited since the last judgement.
     exited: Findings,
+    /// The brokers that have exited since their last heartbeat.
+    gone: SortedSet<NodeId>,
     /// When too many brokers were last suspect at once. Only later waits count.
     outage_at: Option<Instant>,
     /// When too many listeners were last unreachable at once.
@@ -99,6 +102,7 @@ impl BrokerHealth {
             slowness: Slowness::default(),
             verdicts: Verdicts::new(now, image),
             exited: Findings::new(),
+            gone: SortedSet::new(),
             outage_at: None,
             closed_at: None,
             fenced_at: SortedMap::new(),
@@ -122,17 +126,24 @@ impl BrokerHealth {
             (NodeId(request.broker_id), HealthReport::read(&request.unknown_tags));
         if let Some(report) = &report {
             self.slowness.record(now, image, (broker, report), |id| self.verdicts.usual_time(id));
+            if !report.drained.is_empty() {
+                self.enforce_at = now;
+            }
         }
+        self.gone.remove(&broker);
         let is_understood = report.is_some();
         self.evidence.record(now, (broker, request.broker_epoch), report);
-        if is_understood {
-            self.mode(image).write(&mut response.unknown_tags);
+        let mode = self.mode(image);
+        if is_understood && mode != DemotionMode::Off {
+            mode.write(&mut response.unknown_tags);
+            DecidedOffset(image.provenance().last_offset).write(&mut response.unknown_tags);
         }
     }
 
     /// Fast fencing leaves an exited broker in the ISRs that cannot spare it. If a demotion has
     /// shortened those, this lets the demoted replicas take its place at once.
     pub fn on_exited(&mut self, broker: NodeId) {
+        self.gone.insert(broker);
         if self.verdicts.iter().any(|it| it.is_enforced() && it.broker != broker) {
             let finding = Finding::new(Cause::Silent, "its process has exited".to_owned());
             self.exited.insert(broker, finding);
@@ -175,8 +186,10 @@ impl BrokerHealth {
         let may_remove = |leader, follower| {
             self.evidence.lag_time(leader) <= self.verdicts.demoted_for(now, follower)
         };
+        let may_move = |leader, partition| self.may_move(now, image, leader, partition);
         let min_isr = self.evidence.static_min_isr();
-        let proposal = enforcement::partition_changes(params, image, min_isr, &may_remove);
+        let proposal =
+            enforcement::partition_changes(params, image, min_isr, &may_remove, &may_move);
         self.enforce_at = if proposal.response { now } else { now + ENFORCEMENT_INTERVAL };
         proposal.records
     }
@@ -185,6 +198,19 @@ impl BrokerHealth {
     pub fn changes(&self, image: &Image) -> Vec<VersionedRecord> {
         let list = Demotion::encode_all(self.epoch, self.verdicts.iter());
         stored_lists::changes(image, DEMOTIONS_RESOURCE, &list)
+    }
+
+    /// Whether a demotion can take a partition from its leader without losing a record that Kafka
+    /// would keep (decision 0106).
+    fn may_move(&self, now: Instant, image: &Image, leader: NodeId, id: PartitionId) -> bool {
+        let is_drained =
+            || self.evidence.fresh(now, leader).is_some_and(|it| it.drained.contains(&id));
+        match image.weak_acks(id.0, leader) {
+            None => true,
+            Some(_) if self.gone.contains(&leader) => true,
+            Some(WeakAcks::One) => is_drained(),
+            Some(WeakAcks::Zero) => false,
+        }
     }
 
     /// A comparison needs several brokers, and all of them must honour its result.

@@ -45,6 +45,7 @@ mod static_defaults;
 mod stored_lists;
 mod tokens;
 mod topics;
+mod weak_writes;
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 mod damaged;
 mod demoted;
+mod weak_writes;
 
 use std::sync::Arc;
 
@@ -9,6 +10,9 @@ use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, Top
 
 pub use self::damaged::{DAMAGE_RESOURCE_PREFIX, ReplicaCondition, StoredDamage};
 use self::demoted::Demotions;
+pub use self::weak_writes::{
+    WEAK_WRITES_MEMORY, WEAK_WRITES_RESOURCE_PREFIX, WeakAcks, WeakWrites,
+};
 use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
 use crate::removed_topics::RemovedTopics;
@@ -58,6 +62,8 @@ pub struct Image {
     pub(crate) demotions: Arc<Demotions>,
     /// Derived from `configs`.
     pub(crate) damage: Arc<SortedMap<NodeId, StoredDamage>>,
+    /// Derived from `configs`.
+    pub(crate) weak_writes: Arc<SortedMap<NodeId, Arc<WeakWrites>>>,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
     pub(crate) credentials: SharedMap<ScramUser, Arc<ScramCredential>>,

@@ -40,6 +40,7 @@ pub use features::{
 };
 pub use image::{
     DAMAGE_RESOURCE_PREFIX, Image, Provenance, ReplicaCondition, StoredDamage, TopicChange,
+    WEAK_WRITES_MEMORY, WEAK_WRITES_RESOURCE_PREFIX, WeakAcks, WeakWrites,
 };
 pub use protocol::{MetadataRecord as Record, VersionedRecord};
 pub use replay::ReplayError;

@@ -331,6 +331,7 @@ impl Image {
         self.synced_topics += synced_topics::count(&resource, &configs);
         self.update_demotions(&resource, &configs);
         self.update_damage(&resource, &configs);
+        self.update_weak_writes(&resource, &configs);
         if configs.is_empty() {
             self.configs.remove(&resource);
         } else {

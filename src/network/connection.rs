@@ -145,6 +145,8 @@ pub(crate) struct Connection {
     pub(crate) locality: Locality,
     /// Set on a SASL listener.
     pub(crate) session: Option<Box<ServerSession>>,
+    /// Whether a request has ended without a response, as those with `acks=0` do.
+    pub(crate) skips_responses: bool,
     awaits_login: bool,
     stage: Stage,
     frames: Frames,
@@ -181,6 +183,7 @@ impl Connection {
             muted: None,
             locality: Locality::default(),
             session: None,
+            skips_responses: false,
             awaits_login: false,
             stage: Stage::Open,
             frames: Frames::default(),
@@ -509,6 +512,7 @@ impl Connection {
 
     fn queue_response(&mut self, parts: Vec<Part>, unsent: Unsent) {
         if parts.is_empty() {
+            self.skips_responses = true;
             return;
         }
         self.unsent_bytes += unsent.wire_bytes;

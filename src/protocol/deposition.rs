@@ -41,7 +41,7 @@ impl Deposition {
             retained: retained.collect(),
             ..DepositionData::default()
         };
-        PrivateEnvelope { deposition: Some(data), ..PrivateEnvelope::default() }.add_to(tags);
+        PrivateEnvelope::update(tags, |it| it.deposition = Some(data));
     }
 }
 

@@ -2,12 +2,13 @@
 //! (decision 0088). Kafka and earlier releases ignore them, and send none.
 
 use base::wire::{Reader, UnknownTags, Writer};
-use base::{Duration, Instant, NodeId, Uuid};
+use base::{Duration, Instant, NodeId, Offset, PartitionIndex, SortedSet, Uuid};
 
-use crate::PrivateEnvelope;
 use crate::extensions::{DEMOTIONS_TAG, HEALTH_TAG};
-use crate::private_envelope::{HealthData, LiftData, ListenerUse};
+use crate::private_envelope::{DrainedPartition, HealthData, LiftData, ListenerUse};
+use crate::replica_logs::PartitionId;
 use crate::tagged_field::{add, array, find};
+use crate::{PrivateEnvelope, Str};
 
 /// How often a broker takes its measurements.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,6 +62,11 @@ pub struct HealthReport {
     /// Its own client listeners, and for how long each has had no request from an application.
     /// Release 0.4.0 lists none.
     pub idle_listeners: Vec<(String, Duration)>,
+    /// Its list of topics with `acks=0` or `acks=1`, unless the metadata has that already.
+    pub weak_writes: Option<Str>,
+    /// The led partitions of which it has acknowledged, and will acknowledge, only committed
+    /// records. A long list is truncated, and the rest follows when those have moved.
+    pub drained: SortedSet<PartitionId>,
 }
 
 /// The progress of one log directory.
@@ -115,6 +121,10 @@ pub enum DemotionMode {
     /// It also demotes them.
     Act,
 }
+
+/// In a heartbeat response, the metadata offset that includes all decisions of the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DecidedOffset(pub Offset);
 
 /// A description of each unhealthy broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -184,7 +194,12 @@ impl HealthReport {
             })?,
             ..Self::default()
         };
-        match PrivateEnvelope::find_in(tags).and_then(|it| it.health) {
+        let envelope = PrivateEnvelope::find_in(tags).unwrap_or_default();
+        let drained = envelope.drained.iter();
+        report.drained =
+            drained.map(|it| (it.topic_id, PartitionIndex(it.partition_index))).collect();
+        report.weak_writes = envelope.weak_writes;
+        match envelope.health {
             Some(details) => report.take_details(details),
             // Release 0.4.0 does not say which partitions a saturated shard has.
             None if is_saturated => {
@@ -228,9 +243,15 @@ impl HealthReport {
             write_duration(&mut out, it.failure);
         }
         add(tags, HEALTH_TAG, out);
-        let details = self.details();
-        if details != HealthData::default() {
-            PrivateEnvelope::update(tags, |it| it.health = Some(details));
+        let health = Some(self.details()).filter(|it| *it != HealthData::default());
+        let drained = self.drained.iter().take(ENVELOPE_ENTRIES_MAX).map(|&(topic_id, index)| {
+            DrainedPartition { topic_id, partition_index: index.0, ..DrainedPartition::default() }
+        });
+        if health.is_some() || self.weak_writes.is_some() || !self.drained.is_empty() {
+            PrivateEnvelope::update(tags, |it| {
+                (it.health, it.drained) = (health, drained.collect());
+                it.weak_writes.clone_from(&self.weak_writes);
+            });
         }
     }
 
@@ -304,6 +325,19 @@ impl DemotionMode {
             out.bool(self == Self::Act);
             add(tags, HEALTH_TAG, out);
         }
+    }
+}
+
+impl DecidedOffset {
+    /// `None` if the field is absent or invalid.
+    pub fn read(tags: &UnknownTags) -> Option<Self> {
+        let offset = PrivateEnvelope::find_in(tags)?.decided_offset;
+        (offset >= 0).then_some(Self(Offset(offset)))
+    }
+
+    /// Adds the field to a heartbeat response, which must wait until the offset is committed.
+    pub fn write(self, tags: &mut UnknownTags) {
+        PrivateEnvelope::update(tags, |it| it.decided_offset = self.0.0);
     }
 }
 
@@ -393,6 +427,23 @@ mod tests {
         report.write(&mut tags);
         assert_eq!(crate::damage::DamageReport::read(&tags), Some(damage));
         assert_eq!(HealthReport::read(&tags), Some(report));
+    }
+
+    #[test]
+    fn the_fields_for_weak_writes_match_their_stored_bytes() {
+        let drained = [(Uuid([9; 16]), PartitionIndex(1))].into();
+        let report = HealthReport { weak_writes: Some("ab".into()), drained, ..Default::default() };
+        let mut tags = UnknownTags::default();
+        report.write(&mut tags);
+        let parts: [&[u8]; 3] = [&[2, 9, 3, 3, b'a', b'b', 10, 22, 2], &[9; 16], &[0, 0, 0, 1, 0]];
+        assert_eq!(tags.get(10_011).unwrap()[..], parts.concat()[..]);
+        assert_eq!(HealthReport::read(&tags), Some(report));
+        assert_eq!(DecidedOffset::read(&tags), None);
+
+        let offset = DecidedOffset(Offset(5));
+        let bytes = [1, 11, 8, 0, 0, 0, 0, 0, 0, 0, 5];
+        let stored = assert_writes(10_011, &bytes, |it| offset.write(it));
+        assert_eq!(DecidedOffset::read(&stored), Some(offset));
     }
 
     #[test]

@@ -652,12 +652,24 @@ impl Quorum {
 
     /// Returns when it is due again.
     fn poll_health(&mut self, now: Instant, effects: &mut Effects<Message>) -> Option<Instant> {
+        if self.broker.is_demotion_off() {
+            self.health.stop_acting(effects);
+        }
         let (image, (mode, heard_at)) = self.publisher.image().zip(self.broker.demotion_mode())?;
         // The active controller applies records before they are written.
         let waiting_since = self.driver.waiting_since().filter(|_| !self.is_active());
         let deposition = self.broker.deposition(image);
         let is_demoted = deposition.is_some() || image.demotion(self.params.node).is_some();
-        let situation = Situation { image, mode, heard_at, waiting_since, is_demoted, deposition };
+        let confirmation = self.broker.confirmation();
+        let situation = Situation {
+            image,
+            mode,
+            heard_at,
+            confirmation,
+            waiting_since,
+            is_demoted,
+            deposition,
+        };
         if let Some(report) = self.health.poll(now, situation, effects) {
             self.broker.set_health(now, report);
         }

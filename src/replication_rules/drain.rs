@@ -1,10 +1,13 @@
 //! Which changes of leader are planned, so that the old leader drains first (decision 0101).
 
-use base::{Duration, NodeId};
-use metadata::{Image, LeaderRecovery, Partition, Rank};
+use base::{Duration, NodeId, TopicId};
+use metadata::{Cause, Image, LeaderRecovery, Partition, Rank};
 
 /// The longest time for which a replica postpones a planned change.
-pub const DRAIN_MAX: Duration = Duration::from_millis(100);
+const DRAIN_MAX: Duration = Duration::from_millis(100);
+/// The same for a demoted leader with weak writes. Its link may be slow, and all of its producers'
+/// batches that wait for the followers would otherwise be sent again.
+const DEMOTED_DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// What a replica does between learning of a planned change of leader and applying it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +32,10 @@ pub fn drain_role(
     let is_clean =
         to != from && to != NodeId::NONE && new.leader_recovery == LeaderRecovery::Recovered;
     // A leader that has left the ISR but is still a replica has failed or resigned.
-    let is_healthy = !broker.fenced
-        && image.rank(from, old) <= Rank::InMaintenance
+    let is_healthy = image.rank(from, old) <= Rank::InMaintenance
         && (new.isr.contains(&from) || !new.has_replica(from));
-    if !is_clean || !(is_healthy || broker.in_controlled_shutdown) {
+    let works = !broker.fenced && (is_healthy || is_demoted_but_serves_followers(image, old));
+    if !is_clean || !(works || broker.in_controlled_shutdown) {
         None
     } else if node == from {
         Some(DrainRole::Leader)
@@ -43,6 +46,18 @@ pub fn drain_role(
     } else {
         (old.isr.contains(&node) || new.isr.contains(&node)).then_some(DrainRole::Follower)
     }
+}
+
+/// For how long the replicas wait at most, if [`drain_role`] gives them one.
+pub fn drain_timeout(image: &Image, topic: TopicId, old: &Partition) -> Duration {
+    let is_long =
+        is_demoted_but_serves_followers(image, old) && image.weak_acks(topic, old.leader).is_some();
+    if is_long { DEMOTED_DRAIN_MAX } else { DRAIN_MAX }
+}
+
+fn is_demoted_but_serves_followers(image: &Image, partition: &Partition) -> bool {
+    let cause = image.replica_demotion(partition.leader, partition).map(|it| it.cause);
+    matches!(cause, Some(Cause::Slow | Cause::Listener | Cause::Leaders))
 }
 
 #[cfg(test)]

@@ -609,6 +609,12 @@ impl Leader {
         members.map(|(_, follower)| follower.stopwatch.latest(now)).min()
     }
 
+    /// The latest time of the slowest in-sync follower.
+    pub fn slowest_ack(&self, now: Instant) -> Option<Duration> {
+        let members = self.followers.iter().filter(|it| self.is_in_isr(*it.0));
+        members.map(|(_, follower)| follower.stopwatch.latest(now)).max()
+    }
+
     /// Takes the new readings, each with the position of its follower.
     pub fn read_stopwatches(
         &mut self,

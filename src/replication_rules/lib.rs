@@ -13,7 +13,7 @@ mod leader;
 mod selector;
 mod stopwatch;
 
-pub use drain::{DRAIN_MAX, DrainRole, drain_role};
+pub use drain::{DrainRole, drain_role, drain_timeout};
 pub use follower::{EpochEnd, OutOfRangeAction, out_of_range_action, truncation_offset};
 pub use leader::{
     FollowerFetch, InvalidFollower, IsrChange, IsrChangeError, Leader, is_isr_eligible, is_kept_out,

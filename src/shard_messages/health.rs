@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use base::{Duration, NodeId, SortedMap};
+use base::{Duration, Instant, NodeId, Offset, SortedMap};
 use io_api::DiskStall;
+use metadata::WeakWrites;
 use protocol::deposition::Deposition;
 use protocol::health::AckTime;
+use protocol::replica_logs::PartitionId;
 
 /// What the node as a whole knows.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +22,21 @@ pub struct HealthCheck {
     pub has_blocked_shard: bool,
     /// Whether the shard closes the connections of its clients, so that they ask other brokers.
     pub disconnects_clients: bool,
+    /// Whether its metadata log waits for the disk, so that it may soon ask to be fenced.
+    pub is_stalled: bool,
+    /// Whether it has been unable to learn of elections for a whole session.
+    pub may_be_fenced: bool,
+    /// The latest evidence that its leaders have not been replaced.
+    pub confirmation: Confirmation,
+}
+
+/// Shows that a shard knows of all changes of leader up to some time (decision 0106).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Confirmation {
+    /// That time.
+    pub at: Instant,
+    /// The metadata that the shard must have applied. `None` if no controller lists weak writes.
+    pub offset: Option<Offset>,
 }
 
 /// A shard's measurements since the previous check.
@@ -41,6 +58,10 @@ pub struct ShardHealth {
     pub leaders: Vec<(NodeId, Duration)>,
     /// The acknowledgement times of its followers.
     pub followers: Vec<AckTime>,
+    /// Its topics with `acks=0` or `acks=1`, if they have changed.
+    pub weak_writes: Option<WeakWrites>,
+    /// The led partitions of which it acknowledges only committed records.
+    pub drained: Vec<PartitionId>,
 }
 
 /// What waits for one log directory.

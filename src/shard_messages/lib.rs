@@ -28,7 +28,7 @@ mod share;
 pub mod typed;
 
 pub use connections::ConnectionNotice;
-pub use health::{DirectoryWaits, HealthCheck, ShardHealth};
+pub use health::{Confirmation, DirectoryWaits, HealthCheck, ShardHealth};
 pub use listener::ListenerSetup;
 pub use message::{
     CheckpointReport, ClosedLogs, CoordinatorRequest, DiskSpace, FoundFuture, FoundLog,

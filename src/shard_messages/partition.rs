@@ -30,6 +30,8 @@ pub struct AppendPartition {
     pub records: Bytes,
     /// `acks=all`.
     pub needs_all: bool,
+    /// `acks=0`.
+    pub needs_none: bool,
     /// Set if the request has a transactional id.
     pub transaction: Option<Arc<Transaction>>,
     /// Set only for a first sequence, so that other batches copy nothing.

@@ -266,6 +266,8 @@ summable! {
         damages,
         /// Missing offsets that no replica could supply.
         lost_offsets,
+        /// Records that followers have truncated, and that may have been acknowledged.
+        truncated_records,
         /// The size of all logs.
         size_bytes,
         /// Times that the ISR of a led partition became smaller.

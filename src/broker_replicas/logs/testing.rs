@@ -398,6 +398,7 @@ pub fn append_request(index: i32, records: Bytes) -> AppendRequest {
         key: key(index),
         records,
         needs_all: true,
+        needs_none: false,
         transaction: None,
         origin: None,
     };

@@ -23,6 +23,7 @@ pub(super) struct Census {
     isr_shrinks: u64,
     isr_expands: u64,
     producer_refusals: u64,
+    truncated_records: u64,
     /// The traffic of replicas that were removed before a visit.
     orphaned: TopicCounters,
 }
@@ -59,12 +60,17 @@ impl Census {
         report.replicas.isr_shrinks = self.isr_shrinks;
         report.replicas.isr_expands = self.isr_expands;
         report.replicas.producer_refusals = self.producer_refusals;
+        report.replicas.truncated_records = self.truncated_records;
         if cx.setup.is_primary() {
             let node = &cx.setup.shared.producer_memory;
             report.replicas.producer_bytes_max = node.bytes.limit() as u64;
             report.replicas.producers_expired_early = node.expired_early();
         }
         true
+    }
+
+    pub(super) fn count_truncated(&mut self, records: u64) {
+        self.truncated_records = self.truncated_records.saturating_add(records);
     }
 
     pub(super) fn on_removed(&mut self, partition: &mut Partition) {

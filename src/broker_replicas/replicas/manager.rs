@@ -4,9 +4,9 @@ mod coordinator_logs;
 mod delegating;
 mod draining;
 mod following;
+mod holding;
 mod leading;
 mod remote_reads;
-mod resuming;
 mod shard_moves;
 mod tier_logs;
 mod verification;
@@ -44,13 +44,13 @@ use super::partition::Drain;
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
 use super::read::{Reader, needs_no_files};
-use super::recent_pause::RecentPause;
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
 use super::verifier::Verifier;
 use super::vitals::ReplicaHealthCheck;
 use super::waiters::Waiters;
+use super::weak_writes::WeakWriters;
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
@@ -80,7 +80,7 @@ pub struct ReplicaManager {
     deferred: Deferred,
     diversion: Diversion,
     drains: Drains,
-    pause: RecentPause,
+    weak: WeakWriters,
     expiry: Expiry,
     isr_changes: IsrChanges,
     /// Where the running check for lagging followers continues among the partitions.
@@ -113,7 +113,7 @@ impl ReplicaManager {
             deferred: Deferred::default(),
             diversion: Diversion::default(),
             drains: Drains::default(),
-            pause: RecentPause::default(),
+            weak: WeakWriters::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
             lag_scan: None,
@@ -199,7 +199,6 @@ impl ReplicaManager {
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
-        self.release_acks(cx);
         if let Some(from) = self.lag_scan {
             self.continue_lag_scan(cx, from);
         }
@@ -269,7 +268,6 @@ impl ReplicaManager {
             self.expiry.next_sweep(),
             self.verifier.next_timer(),
             self.appender.next_timer(),
-            self.pause.next_timer(),
             self.lag_scan.map(|_| Instant::ZERO),
         ];
         Instant::earliest(timers)
@@ -297,14 +295,15 @@ impl ReplicaManager {
         self.census.advance(cx, self.storage.logs(), &mut self.partitions, report, count_traffic)
     }
 
-    /// Adds the replicas' measurements to `health`.
+    /// Adds the replicas' measurements to `health`. They reflect the metadata up to `applied`.
     pub fn check_health(
         &mut self,
-        cx: &Context<'_>,
-        check: &HealthCheck,
+        cx: &mut Context<'_>,
+        (check, applied): (&HealthCheck, Offset),
         health: &mut ShardHealth,
     ) {
         self.vitals.measure(cx, (self.storage.logs(), &mut self.partitions), check, health);
+        self.check_weak_writes(cx, (check, applied), health);
     }
 
     #[cfg(test)]
@@ -363,8 +362,8 @@ impl ReplicaManager {
 
     #[inline(always)]
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
-        if self.pause.is_in_doubt() && !batch.part.needs_all {
-            self.hold_acks(token);
+        if !batch.part.needs_all {
+            self.on_weak_write(cx, token, &batch.part);
         }
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
         let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());

@@ -30,7 +30,6 @@ mod partitions;
 mod produce_purgatory;
 mod producer_limit;
 mod read;
-mod recent_pause;
 mod remote;
 mod share_feed;
 mod steady_read;
@@ -44,6 +43,7 @@ mod validation;
 mod verifier;
 mod vitals;
 mod waiters;
+mod weak_writes;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};

@@ -13,6 +13,7 @@ use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
 use super::producer_limit::ProducerLimit;
 use super::validation::{ValidationCost, core_work};
+use super::weak_writes::WeakFlags;
 use crate::context::Context;
 use crate::logs::ManagedLog;
 use crate::topics::is_internal;
@@ -28,8 +29,7 @@ pub(super) struct Partition {
     is_in_sync: bool,
     /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
     skips_epoch_checks: bool,
-    /// Whether writes with `acks=1` wait for the followers too, because the shard was paused.
-    holds_acks: bool,
+    pub(super) weak: WeakFlags,
     pub(super) drain: Drain,
     /// Whether it has been in the ISR of a leader since this process registered.
     has_been_in_sync: bool,
@@ -109,7 +109,7 @@ impl Default for Partition {
             leader_high_watermark: None,
             skips_epoch_checks: false,
             acks: Acks::default(),
-            holds_acks: false,
+            weak: WeakFlags::default(),
             drain: Drain::None,
             watch: Watch::default(),
             producer_limit: ProducerLimit::default(),
@@ -153,6 +153,7 @@ impl Partition {
             (self.leader_high_watermark, self.skips_epoch_checks) = (None, false);
             self.watch.timed_after = self.is_leader.then(|| log.end_offset());
             self.watch.abandoned_until = None;
+            self.weak.forget_writes();
         }
         let is_replicated = self.is_replicated();
         match &mut self.followers {
@@ -584,7 +585,7 @@ impl Partition {
                 sink.reach(cx, ack.waiter, Milestone::Written);
             }
             sink.reach(cx, ack.waiter, Milestone::Stored);
-            let is_held = self.holds_acks && matches!(ack.waiter, Waiter::Produce(_));
+            let is_held = self.weak.is_held() && matches!(ack.waiter, Waiter::Produce(_));
             if self.is_replicated() && (ack.needs_all || is_held) {
                 self.acks.await_replication(ack);
             } else {
@@ -612,14 +613,9 @@ impl Partition {
         }
     }
 
-    /// Lets writes with `acks=1` wait for the followers, if one of them could have replaced this
-    /// leader. Returns whether that is new.
-    pub(super) fn hold_acks(&mut self) -> bool {
-        self.isr_len().is_some_and(|it| it > 1) && !std::mem::replace(&mut self.holds_acks, true)
-    }
-
-    pub(super) fn holds_acks(&self) -> bool {
-        self.holds_acks
+    /// Whether it leads, and an in-sync follower could take over.
+    pub(super) fn may_be_replaced(&self) -> bool {
+        self.isr_len().is_some_and(|it| it > 1)
     }
 
     /// Acknowledges the held writes, unless another leader now decides on them.
@@ -629,7 +625,7 @@ impl Partition {
         log: &ManagedLog,
         sink: &mut impl AckSink,
     ) {
-        self.holds_acks = false;
+        self.weak.set_held(false);
         if self.is_leader {
             for ack in self.acks.take_held() {
                 sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));

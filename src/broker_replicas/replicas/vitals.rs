@@ -9,6 +9,7 @@ use shard_messages::{DirectoryWaits, HealthCheck, ShardHealth};
 use super::follower;
 use super::partition::Partition;
 use super::partitions::Partitions;
+use super::weak_writes::listed_acks;
 use crate::context::Context;
 use crate::logs::{LogSet, ManagedLog};
 
@@ -41,6 +42,7 @@ impl ReplicaHealthCheck {
             let directory = &mut health.directories[usize::from(log.directory())];
             let wait = disk_wait(now, logs, token, partition);
             directory.records = wait.max(directory.records);
+            partition.weak.forget_writes();
             count_followed(cx, log, partition, health);
             time_followers(cx, (log, wait), partition, check, health);
         }
@@ -124,6 +126,8 @@ fn time_followers(
     }
     let id = (key.topic, key.partition);
     let is_deposed = check.deposition.as_ref().is_some_and(|it| !it.retained.contains(&id));
+    // The controller leaves a topic with weak writes here until it fences this broker.
+    let lost = lost.filter(|_| check.may_be_fenced || listed_acks(cx, key.topic).is_none());
     let is_abandoned = is_deposed
         || lost.is_some_and(|lost| {
             let isr = leader.isr();

@@ -53,6 +53,7 @@ impl<const CHANNEL: usize> Item for Append<CHANNEL> {
             key: append.key,
             records: append.records.clone(),
             needs_all: true,
+            needs_none: false,
             transaction: None,
             origin: None,
         });

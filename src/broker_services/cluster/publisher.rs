@@ -22,7 +22,7 @@ use broker_replicas::setup::Setup;
 use broker_replicas::topics::is_internal;
 use io_api::Tunable;
 use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic, TopicChange};
-use replication_rules::drain_role;
+use replication_rules::{drain_role, drain_timeout};
 use shard_messages::{PartitionKey, Published};
 
 use super::dynamic_config::DynamicConfig;
@@ -276,9 +276,12 @@ impl MetadataPublisher {
                         // Coordinators retry their writes themselves, and without duplicates.
                         let may_drain = self.has_registered && !is_internal(&new.name);
                         let before = old.partition(partition).filter(|_| may_drain);
-                        match before.and_then(|it| drain_role(&view.image, it, state, self.node)) {
-                            Some(role) => {
-                                let planned = PlannedChange { key, role, change };
+                        let role =
+                            before.and_then(|it| drain_role(&view.image, it, state, self.node));
+                        match role.zip(before) {
+                            Some((role, before)) => {
+                                let timeout = drain_timeout(&view.image, new.id, before);
+                                let planned = PlannedChange { key, role, timeout, change };
                                 first.push(ReplicaChange::Drain(Box::new(planned)));
                             }
                             None => changes.push(change),

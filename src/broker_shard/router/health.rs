@@ -89,7 +89,7 @@ impl Router {
         if cx.setup.is_primary() {
             health.leaders.extend(checks.retest_leaders(cx, &mut self.client));
         }
-        self.replicas.check_health(cx, check, &mut health);
+        self.replicas.check_health(cx, (check, self.publisher.applied_offset()), &mut health);
         // What it has waited for during its own pause may be next in its queue.
         health.followers.retain(|it| it.time <= observed || observed > PEER_TIMEOUT);
         health.directories.iter_mut().for_each(|it| it.limit(observed));

@@ -169,6 +169,8 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
     );
     let help = "Missing offsets that no replica could supply.";
     out.single("corelane_lost_offsets_total", help, counts.lost_offsets as f64);
+    let help = "Truncated records that may have been acknowledged.";
+    out.single("corelane_truncated_records_total", help, counts.truncated_records as f64);
     for (name, help, value) in PARTITION {
         let each = replicas.iter().map(|it| (partition_labels(it), value(it) as f64));
         out.family(&format!("kafka_{name}"), help, each);

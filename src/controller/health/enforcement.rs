@@ -6,7 +6,8 @@
 //! | are fewer | It stays, and hands over unless it could not follow. |
 //! | are none | Nothing changes. |
 //!
-//! A broker that clients may be unable to reach only hands over.
+//! A broker that clients may be unable to reach only hands over. A leader whose move could lose
+//! records stays, and so remains in the ISR.
 
 use base::{NodeId, SortedMap};
 use metadata::{Cause, Image, Partition, Rank};
@@ -19,6 +20,8 @@ use crate::{Params, Proposal};
 
 /// Whether a leader may lose a follower yet.
 type MayRemove<'a> = &'a dyn Fn(NodeId, NodeId) -> bool;
+/// Whether an unhealthy leader may lose a partition yet.
+type MayMove<'a> = &'a dyn Fn(NodeId, PartitionId) -> bool;
 
 /// The first field decides between successors, and the second breaks ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,7 @@ struct Planner<'a> {
     image: &'a Image,
     stops: PermittedStops<'a>,
     may_remove: MayRemove<'a>,
+    may_move: MayMove<'a>,
     loads: SortedMap<NodeId, Load>,
 }
 
@@ -42,6 +46,7 @@ pub(super) fn partition_changes(
     image: &Image,
     static_min_isr: u32,
     may_remove: MayRemove<'_>,
+    may_move: MayMove<'_>,
 ) -> Proposal<bool> {
     let is_demoted = |id: &NodeId| image.is_drained(*id) || image.demotion(*id).is_some();
     if !image.alive_brokers().any(|it| is_demoted(&it.id)) {
@@ -53,7 +58,7 @@ pub(super) fn partition_changes(
             && (image.is_drained(it.leader) || it.isr.iter().any(is_unhealthy))
     };
     let (stops, loads, mut records) = (PermittedStops::of(image), SortedMap::new(), Vec::new());
-    let mut planner = Planner { image, stops, may_remove, loads };
+    let mut planner = Planner { image, stops, may_remove, may_move, loads };
     let default = default_min_isr(params, image, static_min_isr);
     for topic in image.topics().values() {
         let mut affected = topic.partitions.iter().filter(|it| is_affected(it.1)).peekable();
@@ -111,8 +116,10 @@ impl Planner<'_> {
         };
         let cause = image.replica_demotion(old_leader, partition).map(|it| it.cause);
         let can_follow = !matches!(cause, Some(Cause::Leaders | Cause::Metadata));
+        // Maintenance is the operator's decision, like an election.
+        let may_move = image.is_drained(old_leader) || (self.may_move)(old_leader, key);
         let successor = better(old_leader)
-            .filter(|id| can_follow || leaves(*id, old_leader))
+            .filter(|id| may_move && (can_follow || leaves(*id, old_leader)))
             .min_by_key(|id| {
                 let load = self.loads.get(id).copied().unwrap_or_default();
                 (rank(*id), image.condition(*id, key), replicas.first() != Some(id), load)

@@ -66,9 +66,15 @@ impl<S: Default> Server<S> {
         self.dismiss(now, stuck.collect(), effects);
     }
 
+    /// A producer with `acks=0` would lose the records that are on their way. It stays until one of
+    /// its batches is refused, which closes its connection.
     fn dismiss<M>(&mut self, now: Instant, connections: Vec<Token>, effects: &mut Effects<M>) {
         for token in connections {
-            if self.connections.get(token).is_some_and(|it| !self.belongs_to_node(it)) {
+            if self
+                .connections
+                .get(token)
+                .is_some_and(|it| !self.belongs_to_node(it) && !it.skips_responses)
+            {
                 self.close_connection(now, token, effects);
             }
         }

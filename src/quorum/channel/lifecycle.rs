@@ -31,9 +31,9 @@ use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::damage::DamageReport;
 use protocol::deposition::Deposition;
-use protocol::health::{DemotionMode, HealthReport, REPORT_INTERVAL};
+use protocol::health::{DecidedOffset, DemotionMode, HealthReport, REPORT_INTERVAL};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
-use shard_messages::{Endpoint, Message, QuorumReply};
+use shard_messages::{Confirmation, Endpoint, Message, QuorumReply};
 
 use super::damage_reports::DamageReporter;
 use super::log_reports::LogReporter;
@@ -119,6 +119,10 @@ pub(crate) struct BrokerLifecycle {
     demotion_mode: (DemotionMode, Instant),
     /// What the broker still leads, if that response has said so.
     deposition: Option<Arc<Deposition>>,
+    /// What that response has confirmed.
+    confirmation: Confirmation,
+    /// When the last heartbeat was sent.
+    sent_at: Instant,
     is_in_flight: bool,
     /// The requests that have timed out since the last response.
     timeouts: u32,
@@ -172,6 +176,8 @@ impl BrokerLifecycle {
             health: crate::health::empty_report(params),
             demotion_mode: Default::default(),
             deposition: None,
+            confirmation: Confirmation::default(),
+            sent_at: Instant::ZERO,
             is_in_flight: false,
             timeouts: 0,
             is_idle: false,
@@ -323,6 +329,15 @@ impl BrokerLifecycle {
         Some(self.demotion_mode).filter(|it| it.0 != DemotionMode::Off && is_serving)
     }
 
+    /// Whether the last accepted heartbeat's response has asked for no health reports.
+    pub(crate) fn is_demotion_off(&self) -> bool {
+        self.demotion_mode.0 == DemotionMode::Off
+    }
+
+    pub(crate) fn confirmation(&self) -> Confirmation {
+        self.confirmation
+    }
+
     /// What the controller has said about this broker's leaders, unless `image` shows it too.
     pub(crate) fn deposition(&self, image: &Image) -> Option<&Arc<Deposition>> {
         self.deposition.as_ref().filter(|it| image.provenance().last_offset < it.offset)
@@ -416,7 +431,7 @@ impl BrokerLifecycle {
                 ControllerRequest::new(Purpose::RegisterBroker, self.registration.clone());
             return Some(request.with_timeout(self.request_timeout()));
         };
-        self.reported_offset = offset;
+        (self.reported_offset, self.sent_at) = (offset, now);
         let registered = image.and_then(|it| it.broker(self.config.node_id));
         self.is_epoch_gone =
             offset >= broker_epoch && registered.is_none_or(|it| it.epoch != broker_epoch);
@@ -538,6 +553,8 @@ impl BrokerLifecycle {
         self.has_unreported_change |= self.damage_reporter.on_accepted();
         self.log_reporter.on_response(&response.unknown_tags, self.epoch);
         self.deposition = Deposition::read(&response.unknown_tags).map(Arc::new);
+        let offset = DecidedOffset::read(&response.unknown_tags).map(|it| it.0);
+        self.confirmation = Confirmation { at: self.sent_at, offset };
         self.demotion_mode = (DemotionMode::read(&response.unknown_tags), now);
         if self.demotion_mode.0 == DemotionMode::Off {
             let HealthReport { lag_time, min_isr, .. } = self.health;

@@ -6,26 +6,30 @@
 mod probes;
 #[cfg(test)]
 mod tests;
+mod weak_writes;
 
 use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, ShardId, SortedMap, Token, millis};
 use io_api::{Effects, SocketEffect};
-use metadata::Image;
+use metadata::{Image, WeakAcks, WeakWrites};
 use protocol::deposition::Deposition;
 use protocol::health::{
     DemotionMode, DirectoryProgress, HealthReport, Observer, PEER_TIMEOUT, REPORT_INTERVAL,
     STALL_TIMEOUT,
 };
-use shard_messages::{DirectoryWaits, HealthCheck, Message, Request, ShardHealth};
+use shard_messages::{Confirmation, DirectoryWaits, HealthCheck, Message, Request, ShardHealth};
 
 pub(crate) use self::probes::ListenerProbes;
+use self::weak_writes::WeakWriteList;
 use crate::params::QuorumParams;
 
 /// How long a report waits for the data shards. A later reply goes into the next one.
 const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// Clients that reach no other broker can still read between two disconnects.
 const DISCONNECT_INTERVAL: Duration = Duration::from_secs(2);
+/// A follower's acknowledgement is reported up to this long after the follower has sent it.
+const ACKNOWLEDGEMENT_AGE_MAX: Duration = REPORT_INTERVAL.saturating_mul(2);
 
 /// The inputs from the other components.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +38,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) mode: DemotionMode,
     /// When a controller last accepted a heartbeat.
     pub(crate) heard_at: Instant,
+    /// What its response has confirmed.
+    pub(crate) confirmation: Confirmation,
     /// Since when the metadata log has waited for its disk.
     pub(crate) waiting_since: Option<Instant>,
     /// Whether the metadata or the controller says that this broker is demoted.
@@ -55,6 +61,11 @@ pub(crate) struct HealthMonitor {
     template: HealthReport,
     /// For how long the controller may be silent.
     controller_timeout: Duration,
+    /// `broker.session.timeout.ms`.
+    session_timeout: Duration,
+    /// Whether the last check has let the data shards act.
+    may_act: bool,
+    weak_writes: WeakWriteList,
     probes: ListenerProbes,
     /// When each data shard got the check to which it has not replied.
     awaited: Vec<Option<Instant>>,
@@ -108,6 +119,9 @@ impl HealthMonitor {
                     .max(2 * millis(simple.broker_heartbeat_interval_ms)),
                 false => STALL_TIMEOUT,
             },
+            session_timeout: millis(simple.broker_session_timeout_ms),
+            may_act: false,
+            weak_writes: WeakWriteList::new(params),
             probes: ListenerProbes::new(config),
             awaited: vec![None; params.data_shards.into()],
             collected: ShardHealth::default(),
@@ -142,13 +156,27 @@ impl HealthMonitor {
             followed.on_saturated_shards += if health.is_saturated { partitions } else { 0 };
         }
         self.used_at.extend(health.used_listeners.into_iter().map(|it| (it, self.checked_at)));
+        if let Some(list) = health.weak_writes {
+            self.weak_writes.set(shard, list);
+        }
         let all = &mut self.collected;
+        all.drained.extend(health.drained);
         all.has_abandoned |= health.has_abandoned;
         all.traffic_bytes += health.traffic_bytes;
         all.leaders.extend(health.leaders);
         all.followers.extend(health.followers);
         all.directories.resize(self.template.directories.len(), DirectoryWaits::default());
         all.directories.iter_mut().zip(health.directories).for_each(|(all, one)| all.merge(one));
+    }
+
+    /// No reports are wanted any more. A last check lets the data shards release what they hold.
+    pub(crate) fn stop_acting(&mut self, effects: &mut Effects<Message>) {
+        if std::mem::take(&mut self.may_act) {
+            for shard in (0..).take(self.awaited.len()) {
+                let body = Request::Health(Box::default());
+                effects.request(ShardId(shard), Message::Request { id: Token::NONE, body });
+            }
+        }
     }
 
     /// When [`Self::poll`] is due.
@@ -175,7 +203,7 @@ impl HealthMonitor {
         self.probes.advance(now, situation.image, effects);
         let mut check = self.next_check(now, situation);
         if check.may_act && situation.is_demoted {
-            check.has_blocked_shard = self.disconnect_blocked_shards(now, effects);
+            check.has_blocked_shard = self.disconnect_blocked_shards(now, situation.image, effects);
         }
         for (shard, since) in (0..).zip(&mut self.awaited).filter(|it| it.1.is_none()) {
             *since = Some(now);
@@ -199,17 +227,50 @@ impl HealthMonitor {
             self.disconnect_at = now + DISCONNECT_INTERVAL;
         }
         let isolated_from = misses_elections.then(|| self.silent_peers.clone());
-        let has_blocked_shard = false;
-        HealthCheck { may_act, isolated_from, deposition, disconnects_clients, has_blocked_shard }
+        let blind_for =
+            self.observed(now, Some(contact)).max(self.observed(now, situation.waiting_since));
+        self.may_act = may_act;
+        HealthCheck {
+            may_act,
+            isolated_from,
+            disconnects_clients,
+            has_blocked_shard: false,
+            is_stalled: is_stalled || deposition.is_some(),
+            deposition,
+            may_be_fenced: blind_for >= self.session_timeout,
+            confirmation: self.confirmation(situation),
+        }
+    }
+
+    /// While no controller responds, a follower that fetches shows that this broker has not been
+    /// fenced, and a refused connection shows that it is not the one that is cut off.
+    fn confirmation(&self, situation: Situation<'_>) -> Confirmation {
+        let (sign, silent_from) = (self.followed_at.max(self.refused_at), situation.heard_at);
+        match sign.since(silent_from) {
+            silence if silence < PEER_TIMEOUT => situation.confirmation,
+            silence => {
+                Confirmation { at: silent_from + (silence - ACKNOWLEDGEMENT_AGE_MAX), offset: None }
+            }
+        }
     }
 
     /// A blocked shard cannot send its clients away itself. Returns whether there is one.
-    fn disconnect_blocked_shards(&self, now: Instant, effects: &mut Effects<Message>) -> bool {
+    fn disconnect_blocked_shards(
+        &self,
+        now: Instant,
+        image: &Image,
+        effects: &mut Effects<Message>,
+    ) -> bool {
+        // Records with `acks=0` are lost with the connection in which they wait.
+        let timeout = match self.weak_writes.stored(image).and_then(WeakWrites::lowest) {
+            Some(WeakAcks::Zero) => self.session_timeout.max(STALL_TIMEOUT),
+            Some(WeakAcks::One) | None => STALL_TIMEOUT,
+        };
         let mut has_blocked_shard = false;
         for (shard, since) in (0..).map(ShardId).zip(&self.awaited) {
-            if self.observed(now, *since) >= STALL_TIMEOUT {
+            has_blocked_shard |= self.observed(now, *since) >= STALL_TIMEOUT;
+            if self.observed(now, *since) >= timeout {
                 effects.socket(SocketEffect::DisconnectShard { shard });
-                has_blocked_shard = true;
             }
         }
         has_blocked_shard
@@ -231,6 +292,8 @@ impl HealthMonitor {
             traffic: (all.traffic_bytes as f32 / 1024.0 / elapsed.as_secs_f32()) as u32,
             shard_stall: self.observed(now, self.awaited.iter().flatten().min().copied()),
             metadata_stall: self.observed(now, situation.waiting_since),
+            weak_writes: self.weak_writes.unstored(now, situation.image),
+            drained: all.drained.into_iter().collect(),
             leaders: all.leaders,
             followers: all.followers,
             listeners: self.probes.results(|since| self.observed(now, since)),

@@ -13,6 +13,7 @@ fn check(monitor: &mut HealthMonitor, has_abandoned: Option<bool>) -> bool {
         image: &image,
         mode: DemotionMode::Act,
         heard_at: Instant::ZERO,
+        confirmation: Confirmation::default(),
         waiting_since: None,
         is_demoted: false,
         deposition: None,

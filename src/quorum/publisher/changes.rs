@@ -90,6 +90,7 @@ pub(super) fn between<'a>(
                 ![PLAN_RESOURCE, PERMISSIONS_RESOURCE, metadata::DEMOTIONS_RESOURCE]
                     .contains(&&*resource.name)
                     && !resource.name.starts_with(metadata::DAMAGE_RESOURCE_PREFIX)
+                    && !resource.name.starts_with(metadata::WEAK_WRITES_RESOURCE_PREFIX)
             }
             _ => true,
         };

@@ -242,11 +242,11 @@ fn a_leader_that_was_replaced_during_a_pause_acknowledges_no_queued_write() {
 #[test]
 fn a_leader_that_was_not_replaced_waits_only_briefly_for_its_followers_after_a_pause() {
     // The pause, whether a follower is unreachable, and the wait.
-    let cases = [(5_000, false, 0..200), (5_000, true, 1_000..1_200), (1_000, true, 0..200)];
+    let cases = [(5_000, false, 0..200), (5_000, true, 400..1_200), (1_000, true, 0..200)];
     for (pause_ms, is_cut_off, expected_ms) in cases {
         let it = &mut cluster();
-        it.alter(Entity::AllBrokers, &[("corelane.demotion.mode", "report")]);
         it.create_topic("paused", &[0, 1, 2], &[]);
+        assert_eq!(write_to_first(it, "paused"), ErrorCode::NONE);
         it.run_ms(2_000);
         if is_cut_off {
             let route = Route { client: 1, server: 0, port: PORT, direction: Direction::Requests };

@@ -147,6 +147,10 @@ fn a_batch_that_the_successor_lacks_is_refused() {
 #[test]
 fn a_paused_leader_delays_its_successor_only_briefly() {
     let cluster = &mut cluster(&[]);
+    // A topic's first write with `acks=1` would wait for the paused replica.
+    let first = cluster.begin_write("t", 1, ("key", None));
+    cluster.finish_write(first);
+    cluster.run_ms(1_000);
     cluster.runner.inject(Fault::Pause(OLD, Duration::from_secs(1))).expect("it pauses");
     cluster.begin_election("t");
     cluster.run_ms(50);

@@ -35,3 +35,4 @@ mod tiering;
 mod toy;
 mod transactions;
 mod turns;
+mod weak_writes;

@@ -205,7 +205,29 @@ impl ReplicaManager {
         let partition = &self.partitions[token];
         assert!(partition.is_follower(), "a replica that does not follow truncates its log");
         debug_assert!(!partition.has_waiters(), "a truncation may remove an unanswered append");
+        self.report_loss(cx, token, action);
         self.storage.truncate(cx, token, action);
+    }
+
+    /// Producers may have been told of committed records, and of any with `acks=0` or `acks=1`.
+    fn report_loss(&mut self, cx: &Context<'_>, token: Token, action: OutOfRangeAction) {
+        let log = &self.storage.logs()[token];
+        let from = match action {
+            OutOfRangeAction::Continue => return,
+            OutOfRangeAction::Truncate(offset) | OutOfRangeAction::ResetTo(offset) => {
+                offset.max(log.log_start_offset())
+            }
+        };
+        let has_weak_writes = self.weak.acks_of(cx, log.key().topic).is_some();
+        let to = if has_weak_writes { log.end_offset() } else { log.high_watermark() };
+        if from < to {
+            let (partition, records) = (log.partition(), to.0.abs_diff(from.0));
+            tracing::warn!(
+                %partition, records, %from, %to,
+                "truncating records that may have been acknowledged"
+            );
+            self.census.count_truncated(records);
+        }
     }
 
     fn follower_at(&self, key: PartitionKey, sent: FollowerPosition) -> Option<Token> {

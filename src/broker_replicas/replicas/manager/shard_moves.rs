@@ -102,7 +102,7 @@ impl ReplicaManager {
         }
         let is_busy = self.verifier.holds_batches(token)
             || self.operations.waits_for(token)
-            || self.partitions[token].holds_acks()
+            || self.partitions[token].weak.is_held()
             || self.partitions[token].followers().is_some_and(|it| it.has_pending_change())
             || self.logs()[token].batches_to_search() > 0
             || self.logs()[token].awaits_maintenance()

@@ -1,7 +1,7 @@
 //! The planned changes of leader that wait while the old leader drains (decision 0101).
 
-use base::Instant;
-use replication_rules::{DRAIN_MAX, DrainRole};
+use base::{Duration, Instant};
+use replication_rules::DrainRole;
 use shard_messages::PartitionKey;
 
 use super::ReplicaChange;
@@ -11,6 +11,7 @@ use super::ReplicaChange;
 pub struct PlannedChange {
     pub key: PartitionKey,
     pub role: DrainRole,
+    pub(super) timeout: Duration,
     pub(super) change: ReplicaChange,
 }
 
@@ -23,7 +24,9 @@ pub(super) struct Postponed {
 
 impl Postponed {
     pub(super) fn add(&mut self, now: Instant, planned: PlannedChange) {
-        self.changes.push((now + DRAIN_MAX, planned));
+        let deadline = now + planned.timeout;
+        let index = self.changes.partition_point(|(other, _)| *other <= deadline);
+        self.changes.insert(index, (deadline, planned));
     }
 
     #[inline]

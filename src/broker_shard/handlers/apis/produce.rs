@@ -84,7 +84,7 @@ impl PendingProduce {
     fn route(&mut self, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
         let (Self { request, appends }, version) = (self, frame.version);
         let refused = rejection_of_request(exchange, request);
-        let needs_all = request.acks == ALL_IN_SYNC;
+        let (needs_all, needs_none) = (request.acks == ALL_IN_SYNC, request.acks == 0);
         let transaction = request.transactional_id.take().map(|id| {
             Arc::new(Transaction {
                 id,
@@ -123,7 +123,15 @@ impl PendingProduce {
                     let sequence = base_sequence(&records);
                     lacks_sequence |= sequence.is_none();
                     let origin = (sequence == Some(0)).then(|| origin(exchange));
-                    Ok((owner, AppendPartition { key, records, needs_all, transaction, origin }))
+                    let part = AppendPartition {
+                        key,
+                        records,
+                        needs_all,
+                        needs_none,
+                        transaction,
+                        origin,
+                    };
+                    Ok((owner, part))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take_for(share));
             }
