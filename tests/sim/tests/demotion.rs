@@ -260,8 +260,10 @@ fn without_a_controller_one_lost_follower_sends_no_client_away_while_another_fet
     block_routes(&mut it, &[0, 1, 2].map(|node| (node, CONTROLLER, CONTROLLER_PORT)), 60);
     it.kill(2);
     for _ in 0..40 {
-        it.write("kept", RECORD);
         let write = it.begin_write("lost", 1, RECORD);
+        // The first one waits until the other follower shows that the leader was not replaced.
+        let is_done = |it: &mut Cluster| it.write("kept", RECORD) >= 0 && it.has_response(&write);
+        assert!(it.time_until(3_000, 100, is_done).is_some());
         it.finish_write(write);
         it.run_ms(500);
     }
