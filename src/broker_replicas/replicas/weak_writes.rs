@@ -69,7 +69,7 @@ impl WeakFlags {
     }
 
     pub(super) fn set_held(&mut self, is_held: bool) {
-        self.0 = self.0 & !Self::HELD | if is_held { Self::HELD } else { 0 };
+        self.0 = (self.0 & !Self::HELD) | if is_held { Self::HELD } else { 0 };
     }
 }
 

@@ -172,12 +172,18 @@ impl<'a> Diagnoser<'a> {
             self.evidence.fresh(self.now, leader).is_some()
                 && waits.any(|(observer, wait)| *observer != broker && *wait < SUSPICIOUS_WAIT)
         };
-        let waits = report.leaders.iter().copied().filter(|it| is_reached_by_others(it.0));
+        // A leader that was cut off can keep partitions, whose followers reconnect one by one.
+        let was_cut_off = |leader| {
+            let cause = self.image.demotion(leader).map(|it| it.cause);
+            matches!(cause, Some(Cause::Silent | Cause::Followers))
+        };
+        let leaders = report.leaders.iter().copied().filter(|it| !was_cut_off(it.0));
+        let waits = leaders.clone().filter(|it| is_reached_by_others(it.0));
         let tally = threshold.tally(&Vec::from_iter(waits), PEER_TIMEOUT);
         // Its only leader is a second observer if that waits too.
         let own = &self.observations[&broker];
-        let is_confirmed = report.leaders.len() == 1
-            && threshold.tally(&own.of_leaders, PEER_TIMEOUT).is_conclusive(1);
+        let is_confirmed =
+            leaders.count() == 1 && threshold.tally(&own.of_leaders, PEER_TIMEOUT).is_conclusive(1);
         tally.is_conclusive(if is_confirmed { 1 } else { 2 }).then(|| {
             let evidence = format!("it could not fetch from {tally} for {}", seconds(tally.wait));
             Finding::new(Cause::Leaders, evidence)

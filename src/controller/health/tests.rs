@@ -183,6 +183,24 @@ fn a_broker_that_may_stop_counts_against_the_limit_and_is_no_spare() {
 }
 
 #[test]
+fn the_last_follower_to_reconnect_to_a_silent_leader_is_not_blamed() {
+    let mut world = World::new(3, 2, &[&[1, 2, 3]]);
+    world.store("__corelane_acks_1", &format!("{TOPIC}:1"));
+    world.run(7, |id, time, it| {
+        let is_back = time.as_secs() >= 5;
+        match id {
+            1 if is_back => {
+                it.followers.push(AckTime { time, is_pending: true, ..ack_of_third(0, 0) });
+            }
+            1 => it.interval = Duration::MAX,
+            _ => it.leaders.push((NodeId(1), time * u32::from(id == 3 || !is_back))),
+        }
+    });
+    assert_eq!(world.verdicts(), [(1, Cause::Silent, true)]);
+    assert_eq!(world.state(0), (1, vec![1, 2, 3]));
+}
+
+#[test]
 fn a_stalled_directory_demotes_only_its_replicas() {
     for (stalled, leader) in [(directory(1), 2), (directory(9), 1)] {
         let mut world = World::new(3, 2, &[&[1, 2, 3]]);
