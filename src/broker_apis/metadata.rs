@@ -11,6 +11,7 @@ use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
+use broker_shard::handlers::dismissal::{self, MetadataVerdict};
 use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
@@ -50,6 +51,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let view = exchange.cx.view.expect("there is an image before there are connections");
+    let MetadataVerdict::Withhold(withheld) = dismissal::judge_metadata(exchange) else {
+        exchange.close(None);
+        return Ok(());
+    };
     let mut response = without_topics(exchange, &view.image);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = exchange.access().cluster_operations();
@@ -67,6 +72,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         remaining,
         unfinished: None,
         reachable: response.brokers.iter().map(|broker| broker.node_id).filter(is_alive).collect(),
+        withheld,
         version: frame.version,
         includes_operations: request.include_topic_authorized_operations,
     };

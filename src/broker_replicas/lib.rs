@@ -23,6 +23,7 @@ pub mod logs;
 pub mod mail;
 pub mod part_results;
 pub mod producer_ids;
+pub mod refused_clients;
 pub mod rejections;
 pub mod repair;
 pub mod replicas;

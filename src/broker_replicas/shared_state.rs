@@ -11,6 +11,7 @@ use crate::budgets::{KafkaFollowers, LogBudgets, ProducerMemory, Resources};
 use crate::fetch_cache::FetchCache;
 use crate::fetch_memory::FetchMemory;
 use crate::producer_ids::ProducerIds;
+use crate::refused_clients::RefusedClients;
 
 /// Makes up for late timers, without a burst that would delay appends.
 const MOVE_SAVINGS: Duration = Duration::from_millis(10);
@@ -43,6 +44,8 @@ pub struct SharedState {
     pub copy_rooms: Vec<CopyRoom>,
     /// While there are any, a connection runs one Produce request at a time.
     pub kafka_followers: KafkaFollowers,
+    /// The clients that are sent away because this node has probably lost their partitions.
+    pub refused_clients: RefusedClients,
     /// The memory for requests and responses.
     pub requests: RequestMemory,
     /// The memory for fetches that wait for records.
@@ -118,6 +121,7 @@ impl SharedState {
             set_aside: SetAsideFiles::new(settings.corelane_set_aside_bytes.unsigned_abs()),
             copy_rooms: (0..resources.log_directories).map(|_| CopyRoom::default()).collect(),
             kafka_followers: KafkaFollowers::default(),
+            refused_clients: RefusedClients::default(),
             requests: request_memory(resources),
             long_polls: SharedMemory::new(waiting_bytes),
             rebalances: SharedMemory::new(

@@ -135,6 +135,9 @@ pub(crate) struct Connection {
     /// When a wait that the client has caused last ended: a quota's delay, a long poll, or unread
     /// responses. The time of a request that was held back starts then.
     pub(crate) resumed_at: Instant,
+    pub(crate) opened_at: Instant,
+    /// When its last Produce or Fetch request was received.
+    pub(crate) used_at: Instant,
     /// When the socket last took bytes, or got room for them.
     sent_at: Instant,
     pub(crate) listener: u16,
@@ -176,6 +179,8 @@ impl Connection {
             client: Arc::new(client),
             received_at: now,
             resumed_at: now,
+            opened_at: now,
+            used_at: now,
             sent_at: now,
             listener,
             identity: Identity::CLIENT,
@@ -437,6 +442,9 @@ impl Connection {
         self.in_flight.push_back(InFlight { request, claim, is_open_ended, depth, response });
         self.in_flight_bytes += claim.length;
         self.started_in_turn += 1;
+        if matches!(claim.account.class, Class::Produce | Class::Fetch) {
+            self.used_at = self.received_at;
+        }
         if claim.account.class == Class::Fetch {
             // A consumer's fetch session is on this shard, even if the connection also produces.
             self.locality.pin();

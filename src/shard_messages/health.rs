@@ -20,8 +20,8 @@ pub struct HealthCheck {
     pub deposition: Option<Arc<Deposition>>,
     /// Whether the node is demoted and another shard is blocked, so that requests wait in vain.
     pub has_blocked_shard: bool,
-    /// Whether the shard closes the connections of its clients, so that they ask other brokers.
-    pub disconnects_clients: bool,
+    /// Whether the shard makes the clients that it refuses ask other brokers for metadata.
+    pub dismisses_clients: bool,
     /// Whether its metadata log waits for the disk, so that it may soon ask to be fenced.
     pub is_stalled: bool,
     /// Whether it has been unable to learn of elections for a whole session.

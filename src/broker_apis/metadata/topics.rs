@@ -6,12 +6,13 @@ use ::metadata::{Image, Topic};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::wire::Structure;
-use base::{PartitionIndex, SortedSet};
+use base::{NodeId, PartitionIndex, SortedSet};
 use broker_replicas::topics;
 use broker_shard::handlers::exchange::Exchange;
 use bytes::Bytes;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use protocol::{ErrorCode, Str};
+use shard_messages::PartitionKey;
 
 use super::{mark_unreachable, row};
 use crate::listing::Slice;
@@ -46,6 +47,8 @@ pub(super) struct Topics {
     pub(super) unfinished: Option<Unfinished>,
     /// The brokers that the response lists.
     pub(super) reachable: SortedSet<i32>,
+    /// The partitions that are shown without their leader.
+    pub(super) withheld: SortedSet<PartitionKey>,
     pub(super) version: i16,
     pub(super) includes_operations: bool,
 }
@@ -156,6 +159,9 @@ impl Topics {
         let mut rows = Vec::with_capacity(count);
         for (index, partition) in topic.partitions.range_from(&first).take(count) {
             let row = rows.push_mut(row(&self.image, *index, partition));
+            if self.withheld.contains(&PartitionKey { topic: topic.id, partition: *index }) {
+                (row.error_code, row.leader_id) = (ErrorCode::LEADER_NOT_AVAILABLE, NodeId::NONE.0);
+            }
             mark_unreachable(row, &self.reachable, self.version);
         }
         rows

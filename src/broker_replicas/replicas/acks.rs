@@ -145,11 +145,14 @@ impl Acks {
         self.replicating.pop_front_if(|ack| ack.end_offset <= high_watermark)
     }
 
-    /// Removes the appends that wait for the ISR although they do not need it.
-    pub(super) fn take_held(&mut self) -> VecDeque<PendingAck> {
-        let (kept, held) = self.replicating.drain(..).partition(|ack| ack.needs_all);
+    /// Removes the selected appends among those that wait for the ISR.
+    pub(super) fn take_replicating(
+        &mut self,
+        is_selected: impl Fn(&PendingAck) -> bool,
+    ) -> VecDeque<PendingAck> {
+        let (taken, kept) = self.replicating.drain(..).partition(is_selected);
         self.replicating = kept;
-        held
+        taken
     }
 
     /// The partition has lost its followers, so local storage is enough.

@@ -302,7 +302,13 @@ impl ReplicaManager {
         (check, applied): (&HealthCheck, Offset),
         health: &mut ShardHealth,
     ) {
-        self.vitals.measure(cx, (self.storage.logs(), &mut self.partitions), check, health);
+        let replicas = (self.storage.logs(), &mut self.partitions);
+        for token in self.vitals.measure(cx, replicas, check, health) {
+            let Self { partitions, produces, operations, feed, .. } = self;
+            let waiters = &mut Waiters { produces, operations, feed, token };
+            partitions[token].refuse_unreplicated(cx, waiters);
+            self.on_log_changed(token, LogChange::Any);
+        }
         self.check_weak_writes(cx, (check, applied), health);
     }
 

@@ -75,7 +75,8 @@ pub(super) enum Drain {
 pub(super) struct Watch {
     /// The followers' acknowledgement of the first write beyond this offset is timed.
     pub(super) timed_after: Option<Offset>,
-    /// Clients' batches are refused until then, because there is probably another leader.
+    /// Clients are sent away until then. A leader has probably been replaced, or a follower has
+    /// left the ISR, and the metadata cannot show that.
     pub(super) abandoned_until: Option<Instant>,
     /// The log end at the last check.
     pub(super) seen_end: Option<Offset>,
@@ -627,9 +628,17 @@ impl Partition {
     ) {
         self.weak.set_held(false);
         if self.is_leader {
-            for ack in self.acks.take_held() {
+            for ack in self.acks.take_replicating(|it| !it.needs_all) {
                 sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
             }
+        }
+    }
+
+    /// Refuses the batches of producers that wait for followers, which will not fetch them.
+    pub(super) fn refuse_unreplicated(&mut self, cx: &mut Context<'_>, sink: &mut impl AckSink) {
+        for ack in self.acks.take_replicating(|it| matches!(it.waiter, Waiter::Produce(_))) {
+            let refusal = Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
+            sink.complete(cx, ack.waiter, refusal);
         }
     }
 

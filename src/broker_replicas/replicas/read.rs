@@ -28,6 +28,20 @@ pub(super) struct FetchData {
     pub(super) readiness: Readiness,
 }
 
+/// Why a replica does not serve a partition.
+#[derive(Clone, Copy, Debug)]
+enum Refusal {
+    Error(ErrorCode),
+    /// The consumer is right to ask this replica, but another one has the records that it needs.
+    DeadEnd,
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self::Error(code)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Reader {
     /// Limits what followers outside the ISR are sent.
@@ -100,8 +114,11 @@ impl Reader {
             return Ok(());
         };
         let (log, partition) = (&logs[token], &partitions[token]);
-        if let Err(code) = validate(cx, (log, partition), (mode, part), fetched) {
-            reject(fetched, code);
+        if let Err(refusal) = validate(cx, (log, partition), (mode, part), fetched) {
+            match refusal {
+                Refusal::Error(code) => reject(fetched, code),
+                Refusal::DeadEnd => *fetched = send_away(cx, mode, part),
+            }
             return Ok(());
         }
         if fetched.details.is_some() {
@@ -175,7 +192,7 @@ impl Reader {
             return read_later(cx, logs, token, ReadRequest { offset, ..request }, mode, fetched);
         }
         if error != ErrorCode::OFFSET_OUT_OF_RANGE || !log.is_remote(part.offset) {
-            *fetched = Fetched::rejected(error);
+            *fetched = failed_read(mode, error);
             if mode.source == FetchSource::Repair
                 && error == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && let Some(end) = log.missing_until(part.offset)
@@ -230,9 +247,37 @@ fn read_later(
     fetched: &mut Fetched,
 ) -> Result<(), (Token, Blocker)> {
     if let Err(error) = read_records(cx, logs, token, request, mode.read_committed, fetched)? {
-        *fetched = Fetched::rejected(error);
+        *fetched = failed_read(mode, error);
     }
     Ok(())
+}
+
+/// Records that await a repair leave a consumer nowhere else to go until the metadata changes.
+fn failed_read(mode: &FetchMode, error: ErrorCode) -> Fetched {
+    match error == ErrorCode::NOT_LEADER_OR_FOLLOWER && mode.is_consumer() {
+        true => lasting_refusal(),
+        false => Fetched::rejected(error),
+    }
+}
+
+/// A refusal that the consumer's next fetch may get again. Java and franz-go send that without a
+/// pause, so it does not end the request's wait.
+fn lasting_refusal() -> Fetched {
+    Fetched { readiness: Readiness::NONE, ..Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+}
+
+/// The result at a dead end (decision 0108). After an error, franz-go and older Java consumers stay
+/// with a follower, but all of them obey a preferred replica. That waits too, because the leader
+/// sends the consumer back while the metadata of the two differs.
+#[cold]
+fn send_away(cx: &Context<'_>, mode: &FetchMode, part: &FetchPartition) -> Fetched {
+    let state = cx.image.and_then(|it| it.partition(part.key.topic, part.key.partition));
+    let leader = state.map(|it| it.leader).filter(|it| ![NodeId::NONE, cx.setup.node].contains(it));
+    if leader.is_none() || !matches!(mode.source, FetchSource::Nearest(_)) {
+        return lasting_refusal();
+    }
+    let details = FetchedDetails { preferred_replica: leader, ..FetchedDetails::default() };
+    Fetched { details: Some(Box::new(details)), ..Fetched::empty() }
 }
 
 /// Whether a follower is sent a high watermark at once, even without records.
@@ -317,7 +362,7 @@ fn validate(
     (log, partition): (&ManagedLog, &Partition),
     (mode, part): (&FetchMode, &FetchPartition),
     fetched: &mut Fetched,
-) -> Result<(), ErrorCode> {
+) -> Result<(), Refusal> {
     let offset = part.offset;
     match mode.source {
         FetchSource::Leader => partition.check_leader(log)?,
@@ -328,26 +373,26 @@ fn validate(
     partition.count_work(0);
     partition.check_leader_epoch(part.leader_epoch)?;
     if log.is_truncating() || (log.state() == LogState::Opening && !needs_no_files(log, part)) {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
     }
     if let Some(follower) = mode.follower
         && !partition.followers().is_some_and(|leader| leader.has_follower(follower.node))
     {
         // The follower's metadata may be newer.
-        return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
+        return Err(ErrorCode::UNKNOWN_LEADER_EPOCH.into());
     }
-    if !partition.is_leader() && is_dead_end(log, partition, mode, offset) {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    if is_dead_end(cx.now.mono, (log, partition), mode, offset) {
+        return Err(Refusal::DeadEnd);
     }
     if !partition.is_leader() && offset > log.written_end_offset() {
         // An offset that is known to exist must not reset the consumer's position (KIP-392).
         if offset <= log.end_offset() || Some(offset) <= partition.leader_high_watermark() {
-            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE.into());
         }
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE.into());
     }
     if log.has_damaged_segments() && must_read_from_leader(cx, partition, mode, part) {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        return Err(Refusal::DeadEnd);
     }
     let log_start_offset = log.log_start_offset();
     let diverging = diverging_epoch(log, part)?;
@@ -377,14 +422,24 @@ pub(super) fn preferred_replica(
     replication_rules::preferred_read_replica(cx.image?, leader, rack, listener, id, part.offset)
 }
 
-/// Whether a rack-aware consumer has read all that this follower has, and may get no more because
-/// the follower is out of sync. Clients would stay for five minutes. If the metadata is stale, the
-/// leader sends the consumer here again, and it still gets each new record.
+/// Whether a consumer has read all that this replica has, and may get no more: a leader has
+/// probably been replaced, or a follower is out of sync. Clients would stay for minutes.
 #[inline]
-fn is_dead_end(log: &ManagedLog, follower: &Partition, mode: &FetchMode, offset: Offset) -> bool {
-    !follower.is_in_sync()
-        && matches!(mode.source, FetchSource::Nearest(_))
-        && offset >= log.readable_end(mode.read_committed)
+fn is_dead_end(
+    now: Instant,
+    (log, partition): (&ManagedLog, &Partition),
+    mode: &FetchMode,
+    offset: Offset,
+) -> bool {
+    let is_abandoned = partition.watch.abandoned_until.is_some_and(|it| now < it);
+    let is_stale = match partition.is_leader() {
+        true => is_abandoned && mode.is_consumer(),
+        false => {
+            (is_abandoned || !partition.is_in_sync())
+                && matches!(mode.source, FetchSource::Nearest(_))
+        }
+    };
+    is_stale && offset >= log.readable_end(mode.read_committed)
 }
 
 /// Whether this follower sends a consumer back to the leader. Both judge by the metadata, so that

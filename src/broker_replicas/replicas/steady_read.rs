@@ -76,6 +76,7 @@ fn serves_consumer(
 ) -> bool {
     match mode.source {
         FetchSource::Repair => false,
+        _ if partition.watch.abandoned_until.is_some() => false,
         _ if partition.is_leader() => preferred_replica(cx, partition, mode, part).is_none(),
         FetchSource::Leader => false,
         _ => partition.is_follower() && partition.is_in_sync(),

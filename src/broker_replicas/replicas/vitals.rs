@@ -22,13 +22,15 @@ pub(super) struct ReplicaHealthCheck {
 }
 
 impl ReplicaHealthCheck {
+    /// Returns the replicas whose clients are sent away.
     pub(super) fn measure(
         &mut self,
         cx: &Context<'_>,
         (logs, partitions): (&LogSet, &mut Partitions),
         check: &HealthCheck,
         health: &mut ShardHealth,
-    ) {
+    ) -> Vec<Token> {
+        let mut abandoned = Vec::new();
         let (now, count) = (cx.now.mono, cx.setup.log_directories.len());
         let waits = |index| DirectoryWaits { records: Duration::ZERO, disk: logs.stall(index) };
         health.directories = (0..).take(count).map(waits).collect();
@@ -45,7 +47,10 @@ impl ReplicaHealthCheck {
             partition.weak.forget_writes();
             count_followed(cx, log, partition, health);
             time_followers(cx, (log, wait), partition, check, health);
+            watch_leader(cx, log, partition, check);
+            abandoned.extend(partition.watch.abandoned_until.map(|_| token));
         }
+        abandoned
     }
 }
 
@@ -78,6 +83,23 @@ fn count_followed(
         && let Some(state) = cx.image.and_then(|it| it.partition(key.topic, key.partition))
     {
         *health.followed.entry(state.leader).or_default() += 1;
+    }
+}
+
+/// A follower that hears from neither its leader nor a controller cannot learn that it has left the
+/// ISR.
+fn watch_leader(
+    cx: &Context<'_>,
+    log: &ManagedLog,
+    partition: &mut Partition,
+    check: &HealthCheck,
+) {
+    if partition.is_follower() {
+        let is_cut_off = check.isolated_from.as_ref().is_some_and(|silent| {
+            let state = cx.image.and_then(|it| it.partition(log.key().topic, log.key().partition));
+            state.is_some_and(|it| silent.contains(&it.leader))
+        });
+        partition.watch.abandoned_until = is_cut_off.then(|| cx.now.mono + OBSERVER_PAUSE);
     }
 }
 

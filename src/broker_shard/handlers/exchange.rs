@@ -54,6 +54,8 @@ pub struct NodeState<'a> {
 pub struct Caches {
     pub(super) audit: AuditLog,
     pub possible_changes: PossibleChanges,
+    /// Since when the node has refused clients because it has probably lost their partitions.
+    pub(super) dismisses_since: Option<Instant>,
     pub(super) encoder: Encoder,
     /// Where the generated code encodes a small response.
     pub(super) response_buffer: Vec<u8>,
@@ -252,6 +254,11 @@ impl<'a> Exchange<'a> {
 
     pub fn listener(&self) -> &str {
         &self.request().client.listener
+    }
+
+    /// See [`network::Server::connection_times`].
+    pub(super) fn connection_times(&self) -> Option<(Duration, Duration)> {
+        self.requests.server().connection_times(self.cx.now.mono, self.id)
     }
 
     pub fn config(&self) -> &'a BrokerConfig {

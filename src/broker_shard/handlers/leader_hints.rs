@@ -1,5 +1,8 @@
 //! Leader hints (KIP-951): an error about leadership names the current leader and its endpoint,
 //! which saves the client a Metadata request.
+//!
+//! A leader that has given a partition up does not name itself. franz-go would retry there for
+//! ever, without asking for metadata.
 
 use base::{NodeId, PartitionIndex, SortedSet, TopicId};
 use metadata::Image;
@@ -8,6 +11,7 @@ use protocol::{
     fetch_response, produce_response, share_acknowledge_response, share_fetch_response,
 };
 
+use crate::handlers::dismissal;
 use crate::handlers::exchange::Exchange;
 
 const PRODUCE_FIRST_VERSION: i16 = 10;
@@ -15,28 +19,54 @@ const FETCH_FIRST_VERSION: i16 = 16;
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
 pub(super) fn add_to_produce(exchange: &Exchange<'_>, response: &mut ProduceResponse) {
-    let Some(mut hints) = Hints::new(exchange, PRODUCE_FIRST_VERSION) else { return };
+    let mut hints = Hints::new(exchange, PRODUCE_FIRST_VERSION);
     for topic in &mut response.responses {
         for row in &mut topic.partition_responses {
-            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && !dismissal::on_refusal(exchange, (&topic.name, topic.topic_id), row.index)
+                && let Some(hints) = &mut hints
+            {
                 let id = hints.image.topic_id(&topic.name).unwrap_or(topic.topic_id);
                 let hint = &mut row.current_leader;
                 (hint.leader_id, hint.leader_epoch) = hints.leader_of(id, row.index);
             }
         }
     }
+    let Some(hints) = hints else { return };
     response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
         produce_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
     });
 }
 
-/// Fetch and the share APIs have responses of the same shape, but of distinct generated types.
+/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
+pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse) {
+    let mut hints = Hints::new(exchange, FETCH_FIRST_VERSION);
+    for topic in &mut response.responses {
+        for row in &mut topic.partitions {
+            let (name, index) = ((&*topic.topic, topic.topic_id), row.partition_index);
+            let has_hint = match row.error_code {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER => !dismissal::on_refusal(exchange, name, index),
+                other => other == ErrorCode::FENCED_LEADER_EPOCH,
+            };
+            if let Some(hints) = hints.as_mut().filter(|_| has_hint) {
+                let hint = &mut row.current_leader;
+                (hint.leader_id, hint.leader_epoch) = hints.leader_of(topic.topic_id, index);
+            }
+        }
+    }
+    let Some(hints) = hints else { return };
+    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
+        fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
+    });
+}
+
+/// The share APIs have responses of the same shape, but of distinct generated types.
 macro_rules! add_hints {
-    ($exchange:ident, $response:ident, $module:ident, $first_version:expr, $($error:ident)|+) => {
-        let Some(mut hints) = Hints::new($exchange, $first_version) else { return };
+    ($exchange:ident, $response:ident, $module:ident) => {
+        let Some(mut hints) = Hints::new($exchange, 0) else { return };
         for topic in &mut $response.responses {
             for row in &mut topic.partitions {
-                if matches!(row.error_code, $(ErrorCode::$error)|+) {
+                if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
                     let hint = &mut row.current_leader;
                     (hint.leader_id, hint.leader_epoch) =
                         hints.leader_of(topic.topic_id, row.partition_index);
@@ -49,25 +79,14 @@ macro_rules! add_hints {
     };
 }
 
-/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
-pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse) {
-    add_hints!(
-        exchange,
-        response,
-        fetch_response,
-        FETCH_FIRST_VERSION,
-        NOT_LEADER_OR_FOLLOWER | FENCED_LEADER_EPOCH
-    );
-}
-
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
 pub fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFetchResponse) {
-    add_hints!(exchange, response, share_fetch_response, 0, NOT_LEADER_OR_FOLLOWER);
+    add_hints!(exchange, response, share_fetch_response);
 }
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
 pub fn add_to_share_acknowledge(exchange: &Exchange<'_>, response: &mut ShareAcknowledgeResponse) {
-    add_hints!(exchange, response, share_acknowledge_response, 0, NOT_LEADER_OR_FOLLOWER);
+    add_hints!(exchange, response, share_acknowledge_response);
 }
 
 /// The leaders that one response names.

@@ -9,6 +9,7 @@ pub mod audit;
 mod connection_notices;
 mod creation_errors;
 mod creation_queue;
+pub mod dismissal;
 pub mod exchange;
 pub mod fan_out;
 mod fetch_sessions;
@@ -89,6 +90,7 @@ impl Handlers {
             possible_changes: acl::PossibleChanges::new(
                 setup.shared.log_limits.possible_changes.clone(),
             ),
+            dismisses_since: None,
             encoder: Default::default(),
             response_buffer: Vec::new(),
             spare_fetches: Default::default(),
@@ -175,19 +177,20 @@ impl Handlers {
         self.requests.server_mut().close_all(cx.now.mono, cx.effects);
     }
 
-    pub(crate) fn dismiss_clients(&mut self, cx: &mut Context<'_>) {
-        self.requests.server_mut().dismiss_clients(cx.now.mono, cx.effects);
-    }
-
-    pub(crate) fn end_long_polls(&mut self, cx: &Context<'_>) {
-        self.requests.end_long_polls(cx.now.mono);
+    /// Starts or ends to send the clients away that this broker refuses.
+    pub(crate) fn set_dismissing(&mut self, cx: &Context<'_>, is_dismissing: bool) {
+        if is_dismissing {
+            self.caches.dismisses_since.get_or_insert(cx.now.mono);
+        } else if self.caches.dismisses_since.take().is_some() {
+            cx.setup.shared.refused_clients.clear();
+        }
     }
 
     pub(crate) fn dismiss_waiting(
         &mut self,
         cx: &mut Context<'_>,
         wait: Duration,
-        is_selected: fn(&network::ApiDescriptor) -> bool,
+        is_selected: impl Fn(&network::RequestContext) -> bool,
     ) {
         self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, is_selected, cx.effects);
     }

@@ -292,16 +292,6 @@ impl<C> PendingRequests<C> {
         true
     }
 
-    /// Lets every waiting fetch respond with what it has.
-    pub(super) fn end_long_polls(&mut self, now: Instant) {
-        for id in Vec::from_iter(self.server.pending()) {
-            let is_fetch = self.server.context(id).is_some_and(|it| it.api.class == Class::Fetch);
-            if is_fetch && self.server.state_mut(id).is_some_and(|it| it.timeout.is_some()) {
-                self.set_timer(id, now);
-            }
-        }
-    }
-
     /// Expires overdue requests, and ends long polls that must keep memory which others wait for.
     fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;

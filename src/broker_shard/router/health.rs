@@ -5,8 +5,8 @@ use broker_replicas::context::Context;
 use broker_replicas::inter_broker::{Channel, InterBrokerClient};
 use broker_replicas::mail::Requester;
 use metadata::Cause;
-use network::ApiDescriptor;
-use protocol::health::{Observer, PEER_TIMEOUT};
+use network::RequestContext;
+use protocol::health::{Observer, PEER_TIMEOUT, REPORT_INTERVAL};
 use protocol::{ApiKey, MetadataRequest};
 use shard_messages::{HealthCheck, Reply, ShardHealth};
 
@@ -22,8 +22,8 @@ pub(crate) struct Checks {
     /// The bytes received and sent since the last one.
     pub(crate) traffic_bytes: u64,
     observer: Observer,
-    /// When all clients were last disconnected.
-    dismissed_at: Option<Instant>,
+    /// Since when this broker has known that it is demoted.
+    demoted_at: Option<Instant>,
     /// How many of them have seen each demotion.
     demoted: SortedMap<NodeId, u8>,
     /// The brokers that are being retested, and since when each has owed a response.
@@ -96,19 +96,25 @@ impl Router {
         health.keep_medians();
         cx.reply(by, Reply::Health(health));
         self.abandon_demoted(cx);
-        if self.checks.dismissed_at.is_some_and(|at| now.since(at) < PEER_TIMEOUT) {
-            // The next disconnect would precede the response to a long poll.
-            self.handlers.end_long_polls(cx);
-        }
-        if check.disconnects_clients {
-            self.checks.dismissed_at = Some(now);
-            self.handlers.dismiss_clients(cx);
-        } else if check.has_blocked_shard {
-            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, |api| !api.is_forwarded());
-        } else if cx.image.is_some_and(|it| it.demotion(cx.setup.node).is_some()) {
+        self.dismiss_clients(cx, check);
+    }
+
+    fn dismiss_clients(&mut self, cx: &mut Context<'_>, check: &HealthCheck) {
+        self.handlers.set_dismissing(cx, check.dismisses_clients);
+        let is_demoted = check.deposition.is_some()
+            || cx.image.is_some_and(|it| it.demotion(cx.setup.node).is_some());
+        let demoted_at = &mut self.checks.demoted_at;
+        *demoted_at = is_demoted.then(|| demoted_at.unwrap_or(cx.now.mono));
+        if check.has_blocked_shard {
+            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, |it| !it.api.is_forwarded());
+        } else if let Some(demoted_at) = *demoted_at {
+            // A later request is for a partition that stays, and would be no quicker if repeated.
+            let moved_at = demoted_at + REPORT_INTERVAL * ABANDONING_CHECKS.into();
             // Coordinators have deadlines of their own, and a JoinGroup may wait for minutes.
-            let is_data = |api: &ApiDescriptor| matches!(api.key, ApiKey::Produce | ApiKey::Fetch);
-            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, is_data);
+            let is_selected = |it: &RequestContext| {
+                matches!(it.api.key, ApiKey::Produce | ApiKey::Fetch) && it.received_at < moved_at
+            };
+            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, is_selected);
         }
     }
 

@@ -7,7 +7,7 @@ use base::{Duration, Instant, Token};
 use io_api::Effects;
 
 use super::Server;
-use crate::ApiDescriptor;
+use crate::RequestContext;
 
 /// The client ids of the commands and the console, with which an operator examines the broker.
 const TOOL_PREFIX: &str = "corelane";
@@ -43,25 +43,27 @@ impl<S: Default> Server<S> {
         all.filter(|(number, _)| used.contains(*number)).map(|(_, name)| Arc::clone(name)).collect()
     }
 
-    /// Closes the connections of all applications.
-    pub fn dismiss_clients<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
-        let is_tool = |id: &str| id.starts_with(TOOL_PREFIX);
-        let all =
-            self.connections.iter().filter(|it| !it.1.client.id.as_deref().is_none_or(is_tool));
-        self.dismiss(now, all.map(|it| it.0).collect(), effects);
+    /// The age of a request's connection, and for how long it has had no Produce or Fetch request.
+    /// One with `acks=0` is never idle. `None` unless it belongs to an application.
+    pub fn connection_times(&self, now: Instant, request: Token) -> Option<(Duration, Duration)> {
+        let it = self.connections.get(self.requests.get(request)?.connection)?;
+        let is_tool = it.client.id.as_deref().is_some_and(|id| id.starts_with(TOOL_PREFIX));
+        let used_at = if it.skips_responses { now } else { it.used_at.max(it.resumed_at) };
+        let times = (now.since(it.opened_at), now.since(used_at));
+        (!is_tool && !self.belongs_to_node(it)).then_some(times)
     }
 
-    /// Closes the connections whose request of a selected API has waited this long for a shard.
+    /// Closes the connections on which a selected request has waited this long for a shard.
     pub fn dismiss_waiting<M>(
         &mut self,
         now: Instant,
         wait: Duration,
-        is_selected: fn(&ApiDescriptor) -> bool,
+        is_selected: impl Fn(&RequestContext) -> bool,
         effects: &mut Effects<M>,
     ) {
         let stuck = self.pending().filter(|id| self.is_held(*id)).filter_map(|id| {
             let it = self.context(id).filter(|it| now.since(it.received_at) >= wait)?;
-            self.by_socket.get(&it.socket).copied().filter(|_| is_selected(it.api))
+            self.by_socket.get(&it.socket).copied().filter(|_| is_selected(it))
         });
         self.dismiss(now, stuck.collect(), effects);
     }

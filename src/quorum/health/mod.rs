@@ -26,8 +26,6 @@ use crate::params::QuorumParams;
 
 /// How long a report waits for the data shards. A later reply goes into the next one.
 const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// Clients that reach no other broker can still read between two disconnects.
-const DISCONNECT_INTERVAL: Duration = Duration::from_secs(2);
 /// A follower's acknowledgement is reported up to this long after the follower has sent it.
 const ACKNOWLEDGEMENT_AGE_MAX: Duration = REPORT_INTERVAL.saturating_mul(2);
 
@@ -84,8 +82,6 @@ pub(crate) struct HealthMonitor {
     silent_peers: Vec<NodeId>,
     /// Whether other brokers have probably taken over.
     has_abandoned: bool,
-    /// The earliest time at which clients may be disconnected again.
-    disconnect_at: Instant,
 }
 
 /// The report of a broker that has measured nothing.
@@ -135,7 +131,6 @@ impl HealthMonitor {
             followed_at: Instant::ZERO,
             silent_peers: Vec::new(),
             has_abandoned: false,
-            disconnect_at: Instant::ZERO,
         }
     }
 
@@ -221,11 +216,7 @@ impl HealthMonitor {
         let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
         let deposition = situation.deposition.filter(|_| may_act).cloned();
         let misses_elections = may_act && (is_isolated || is_stalled || deposition.is_some());
-        let disconnects_clients =
-            misses_elections && self.has_abandoned && self.disconnect_at <= now;
-        if disconnects_clients {
-            self.disconnect_at = now + DISCONNECT_INTERVAL;
-        }
+        let dismisses_clients = misses_elections && self.has_abandoned;
         let isolated_from = misses_elections.then(|| self.silent_peers.clone());
         let blind_for =
             self.observed(now, Some(contact)).max(self.observed(now, situation.waiting_since));
@@ -233,7 +224,7 @@ impl HealthMonitor {
         HealthCheck {
             may_act,
             isolated_from,
-            disconnects_clients,
+            dismisses_clients,
             has_blocked_shard: false,
             is_stalled: is_stalled || deposition.is_some(),
             deposition,

@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::{image_of, params};
 
 /// Runs a check and its report. The shard replies with `has_abandoned`, unless that is `None`.
-/// Returns whether the check disconnects clients.
+/// Returns whether the check sends clients away.
 fn check(monitor: &mut HealthMonitor, has_abandoned: Option<bool>) -> bool {
     let (image, mut effects) = (image_of([]), Effects::new());
     let situation = Situation {
@@ -25,7 +25,7 @@ fn check(monitor: &mut HealthMonitor, has_abandoned: Option<bool>) -> bool {
     assert!(monitor.poll(monitor.next_timer(), situation, &mut effects).is_some());
     effects.drain().any(|effect| match effect {
         Effect::Mesh { message: Message::Request { body: Request::Health(check), .. }, .. } => {
-            check.disconnects_clients
+            check.dismisses_clients
         }
         _ => false,
     })
@@ -42,12 +42,10 @@ fn isolated() -> HealthMonitor {
 }
 
 #[test]
-fn clients_are_disconnected_once_per_interval_however_the_replies_alternate() {
-    for other in [Some(true), Some(false), None] {
-        let (mut monitor, replies) = (isolated(), [other, Some(true)]);
-        let disconnects = (0..10).filter(|index| check(&mut monitor, replies[index % 2]));
-        assert_eq!(Vec::from_iter(disconnects), [0, 4, 8], "{other:?}");
-    }
+fn clients_are_sent_away_while_a_shard_has_abandoned_a_partition() {
+    let mut monitor = isolated();
+    let checks = [Some(true), None, Some(false), Some(false)].map(|it| check(&mut monitor, it));
+    assert_eq!(checks, [true, true, true, false]);
 }
 
 #[test]

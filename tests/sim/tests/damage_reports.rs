@@ -167,12 +167,27 @@ fn a_reassignment_does_not_wait_for_a_batch_that_is_corrupt_on_every_replica() {
 }
 
 #[test]
+fn a_consumer_waits_for_the_refusal_of_records_that_await_a_repair() {
+    let mut cluster = filled(2, &[1, 0]);
+    damage(&mut cluster);
+    cluster.stop(1);
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
+    let request = FetchRequest { topics, min_bytes: 1, max_wait_ms: 500, ..Default::default() };
+    let start = cluster.now();
+    let data = cluster.call_version(0, 12, &request).responses.remove(0).partitions.remove(0);
+    assert_eq!((cluster.leader("t", 0), data.error_code), (0, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    assert!(cluster.ms_since(start) >= 500);
+}
+
+#[test]
 fn a_consumer_reads_from_the_leader_until_it_has_passed_the_damage_of_its_follower() {
     let mut cluster = filled(2, &[1, 0]);
     damage(&mut cluster);
     cluster.run_ms(500);
     assert_eq!(fetch_from_rack_0(&mut cluster, 1, 0).preferred_read_replica, -1);
-    assert_eq!(fetch_from_rack_0(&mut cluster, 0, 0).error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let redirect = fetch_from_rack_0(&mut cluster, 0, 0);
+    assert_eq!((redirect.error_code, redirect.preferred_read_replica), (ErrorCode::NONE, 2));
     assert_eq!(fetch_from_rack_0(&mut cluster, 1, 9).preferred_read_replica, 1);
     assert_eq!(fetch_from_rack_0(&mut cluster, 0, 9).error_code, ErrorCode::NONE);
     assert!(cluster.time_until(120_000, 100, |it| !is_damaged(it)).is_some());

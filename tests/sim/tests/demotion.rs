@@ -186,12 +186,9 @@ fn an_isolated_leader_stops_acknowledging_but_one_with_followers_continues() {
         it.run_ms(1_000);
         assert_eq!(write_to_first(&mut it), Some(ErrorCode::NONE));
     }
-    let idle = it.connect(0);
-    it.send(idle, 3, &protocol::ApiVersionsRequest::default());
     block_routes(&mut it, &[(0, 1, PORT), (0, 2, PORT), (1, 0, PORT), (2, 0, PORT)], 10);
     it.run_ms(5_000);
     assert_eq!(write_to_first(&mut it), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert!(!it.is_open(idle));
     it.run_ms(8_000);
     assert_eq!(write_to_first(&mut it), Some(ErrorCode::NONE));
 }
@@ -275,11 +272,10 @@ fn a_leader_that_can_write_neither_records_nor_metadata_sends_its_clients_away()
     write_for(&mut it, 1);
     let disk = it.world().disk_faults(0);
     (disk.write, disk.writes_inline_percent) = (Delay::us(60_000_000, 60_000_000), 0);
-    let idle = it.connect(0);
-    it.send(idle, 3, &protocol::ApiVersionsRequest::default());
-    it.begin_write_to(0, "orders", -1, RECORD);
-    it.run_ms(8_000);
-    assert_eq!((it.leader("orders", 0), it.is_open(idle)), (1, false));
+    let (write, start) = (it.begin_write_to(0, "orders", -1, RECORD), it.now());
+    assert!(it.receive(write).is_none() && it.ms_since(start) < 8_000);
+    assert_eq!(it.leader("orders", 0), 1);
+    assert_eq!(write_to_first(&mut it), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
 }
 
 #[test]

@@ -1,18 +1,20 @@
-//! A demoted broker sends its clients away (decision 0088). Node 0 is the sick one.
+//! A demoted broker sends its clients away (decisions 0088 and 0108).
+//! Node 0 is the sick one.
 
 use base::{Duration, NodeId, Offset};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::fetch_response::PartitionData;
+use protocol::metadata_request::MetadataRequestTopic;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{
     AddPartitionsToTxnRequest, EndTxnRequest, ErrorCode, FetchRequest, InitProducerIdRequest,
-    OffsetCommitRequest, Request,
+    MetadataRequest, OffsetCommitRequest, Request,
 };
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::fault::Fault;
-use sim::node::{FIRST_DIRECTORY, NodeSpec, PORT, RealNode};
-use sim::scripted::{Cluster, Entity, Record, batches, produce_request};
+use sim::node::{CONTROLLER_PORT, FIRST_DIRECTORY, NodeSpec, PORT, RealNode};
+use sim::scripted::{Cluster, Connection, Entity, Record, batches, produce_request};
 use sim_driver::{Delay, Direction, DirectoryFault, Route};
 
 const RECORD: Record<'_> = ("key", Some(b"value"));
@@ -52,23 +54,74 @@ fn hang_syncs(it: &mut Cluster, directory: &'static str) {
     it.runner.inject(Fault::Directory(0, directory, fault)).expect("no node fails");
 }
 
-/// A long poll of a consumer in node 0's rack.
-fn poll(it: &mut Cluster, node: usize, fetch_offset: i64) -> PartitionData {
-    let partitions =
-        vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
-    let (rack_id, min_bytes, max_wait_ms) = ("rack-0".into(), 1, 20_000);
-    let request = FetchRequest { topics, rack_id, min_bytes, max_wait_ms, ..Default::default() };
-    it.call_version(node, 12, &request).responses.remove(0).partitions.remove(0)
+/// Cuts node 0 off from all other nodes, but not from its clients.
+fn isolate(it: &mut Cluster) {
+    let routes = [(0, 1, PORT), (0, 2, PORT), (1, 0, PORT), (2, 0, PORT), (0, 3, CONTROLLER_PORT)];
+    for (client, server, port) in routes {
+        let route = Route { client, server, port, direction: Direction::Requests };
+        it.world().delay_route(route, 2 * FAULT_TIME);
+    }
 }
 
-/// The result of a write with `acks=1` to node 0. It is repeated after a disconnect.
+/// A long poll of a consumer in node 0's rack.
+fn fetch(topic: &str, fetch_offset: i64) -> FetchRequest {
+    let partitions =
+        vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }];
+    let (rack_id, min_bytes, max_wait_ms) = ("rack-0".into(), 1, 500);
+    FetchRequest { topics, rack_id, min_bytes, max_wait_ms, ..Default::default() }
+}
+
+fn poll(it: &mut Cluster, node: usize, fetch_offset: i64) -> PartitionData {
+    let mut response = it.call_version(node, 12, &fetch("orders", fetch_offset));
+    response.responses.remove(0).partitions.remove(0)
+}
+
+/// Repeats a fetch at node 0 until `is_refusal` accepts a result, in a session if `session_epoch`
+/// is 0. No response may precede the end of its wait, or clients would spin.
+fn poll_until(
+    it: &mut Cluster,
+    (mut request, session_epoch): (FetchRequest, i32),
+    is_refusal: impl Fn(&PartitionData) -> bool,
+) {
+    let (connection, mut refusals) = (it.connect(0), 0);
+    request.session_epoch = session_epoch;
+    for _ in 0..30 {
+        let (pending, start) = (it.send(connection, 12, &request), it.now());
+        let response = it.receive(pending).expect("the connection stays open");
+        assert!(it.ms_since(start) >= 500, "{response:?}");
+        refusals += response.responses.iter().filter(|it| is_refusal(&it.partitions[0])).count();
+        if refusals == 3 {
+            return;
+        }
+        request.session_id = response.session_id;
+        request.session_epoch += i32::from(session_epoch == 0);
+    }
+    panic!("the consumer stays");
+}
+
+/// The leader that node 0 names. `None` if it closes the connection.
+fn named_leader(it: &mut Cluster, connection: Connection, topic: &str) -> Option<i32> {
+    let topic = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+    let pending = it.send(connection, 12, &request);
+    Some(it.receive(pending)?.topics[0].partitions[0].leader_id)
+}
+
+/// Node 0 leads `moved` and `kept`, which have a record each. It is then isolated.
+fn isolated_leader() -> Cluster {
+    let mut it = cluster();
+    it.create_topic("moved", &[0, 1, 2], &[]);
+    it.create_topic("kept", &[0], &[]);
+    ["moved", "kept"].into_iter().for_each(|topic| _ = it.write(topic, RECORD));
+    isolate(&mut it);
+    it
+}
+
+/// The result of a write with `acks=1` to node 0.
 fn write_to_first(it: &mut Cluster, topic: &str) -> ErrorCode {
-    let mut responses = (0..3).filter_map(|_| {
-        let write = it.begin_write_to(0, topic, 1, RECORD);
-        it.receive(write)
-    });
-    responses.next().expect("it responds").responses[0].partition_responses[0].error_code
+    let write = it.begin_write_to(0, topic, 1, RECORD);
+    it.receive(write).expect("it responds").responses[0].partition_responses[0].error_code
 }
 
 /// Repeats a request at the current leader of `topic` until it succeeds. Like a real client, it
@@ -152,17 +205,21 @@ fn assert_commits_resume(fault: impl Fn(&mut Cluster)) {
 
 #[test]
 fn a_consumer_leaves_a_demoted_follower_when_it_has_read_all_of_its_records() {
-    let mut it = cluster();
-    it.write("orders", RECORD);
-    it.run_ms(100);
-    assert_eq!(poll(&mut it, 1, 1).preferred_read_replica, 1);
-    cut_off_from_leaders(&mut it);
-    let start = it.now();
-    assert_eq!(poll(&mut it, 0, 1).error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    assert!(it.ms_since(start) < 5_000);
-    it.write("orders", RECORD);
-    assert_eq!(batches(&poll(&mut it, 1, 1)).len(), 1);
-    assert_eq!(batches(&poll(&mut it, 0, 0)).len(), 1);
+    let faults: [fn(&mut Cluster); 2] = [cut_off_from_leaders, isolate];
+    for (fault, session_epoch) in faults.into_iter().flat_map(|it| [(it, -1), (it, 0)]) {
+        let mut it = cluster();
+        it.write("orders", RECORD);
+        it.run_ms(100);
+        assert_eq!(poll(&mut it, 1, 1).preferred_read_replica, 1);
+        fault(&mut it);
+        poll_until(&mut it, (fetch("orders", 1), session_epoch), |data| {
+            assert_eq!(data.error_code, ErrorCode::NONE);
+            data.preferred_read_replica == 2
+        });
+        it.write("orders", RECORD);
+        assert_eq!(batches(&poll(&mut it, 1, 1)).len(), 1);
+        assert_eq!(batches(&poll(&mut it, 0, 0)).len(), 1);
+    }
 }
 
 #[test]
@@ -193,24 +250,79 @@ fn a_deposed_leader_without_metadata_refuses_writes_only_where_it_was_replaced()
 }
 
 #[test]
-fn a_long_poll_gets_its_records_between_two_disconnects() {
-    let mut it = cluster();
-    it.create_topic("moved", &[0, 1, 2], &[]);
-    it.create_topic("kept", &[0], &[]);
-    it.write("kept", RECORD);
-    hang_syncs(&mut it, "/data/__cluster_metadata-0");
-    it.wait_until("it is deposed", |it| it.leader("moved", 0) != 0);
-    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: "kept".into(), partitions, ..Default::default() }];
-    let request =
-        FetchRequest { topics, min_bytes: 1 << 20, max_wait_ms: 5_000, ..Default::default() };
-    let mut poll = || {
+fn an_isolated_leader_refuses_a_consumer_only_after_its_last_record() {
+    for session_epoch in [-1, 0] {
+        let it = &mut isolated_leader();
+        poll_until(it, (fetch("moved", 1), session_epoch), |data| {
+            data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+        });
         let connection = it.connect(0);
-        let pending = it.send(connection, 12, &request);
-        it.receive(pending)
-    };
-    let response = (0..3).find_map(|_| poll()).expect("a poll ends before its connection does");
-    assert_eq!(batches(&response.responses[0].partitions[0]).len(), 1);
+        let leaders = ["moved", "kept"].map(|topic| named_leader(it, connection, topic));
+        assert_eq!(leaders, [Some(-1), Some(1)]);
+        let response = it.call_version(0, 12, &fetch("moved", 0));
+        assert_eq!(batches(&response.responses[0].partitions[0]).len(), 1);
+    }
+}
+
+#[test]
+fn an_isolated_leader_leaves_the_clients_alone_that_it_has_not_refused() {
+    let it = &mut isolated_leader();
+    let connection = it.connect(0);
+    for _ in 0..10 {
+        it.run_ms(2_000);
+        assert_eq!(named_leader(it, connection, "moved"), Some(1));
+        let response = it.call_version(0, 12, &fetch("kept", 1));
+        assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NONE);
+    }
+}
+
+#[test]
+fn an_isolated_leader_refuses_a_waiting_write_and_then_names_no_leader() {
+    let it = &mut isolated_leader();
+    for limit_ms in [8_000, 100] {
+        let (write, start) = (it.begin_write_to(0, "moved", -1, RECORD), it.now());
+        let mut response = it.receive(write).expect("the connection stays open");
+        let result = response.responses.remove(0).partition_responses.remove(0);
+        assert_eq!(result.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        assert!(it.ms_since(start) < limit_ms);
+        assert!(limit_ms > 100 || result.current_leader.leader_id == -1);
+        it.run_ms(1_000);
+    }
+}
+
+#[test]
+fn a_refused_client_loses_only_an_unused_connection_and_ever_more_rarely() {
+    let it = &mut isolated_leader();
+    it.run_ms(7_000);
+    let (used, mut unused) = (it.connect(0), it.connect(0));
+    let (mut opened_at, mut ages_ms) = (it.now(), Vec::new());
+    while ages_ms.len() < 6 {
+        assert_eq!(write_to_first(it, "moved"), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let pending = it.send(used, 12, &fetch("kept", 1));
+        assert!(it.receive(pending).is_some() && named_leader(it, used, "moved").is_some());
+        assert!(it.ms_since(opened_at) < 11_000, "it stays open after {ages_ms:?}");
+        if named_leader(it, unused, "moved").is_none() {
+            ages_ms.push(it.ms_since(opened_at));
+            (unused, opened_at) = (it.connect(0), it.now());
+        }
+    }
+    // librdkafka's delays start at up to 150 ms, and double until they reach 10 s.
+    let exceeds_delay = |(index, age): (usize, &u64)| *age >= (1_000 << index).min(10_000);
+    assert!(ages_ms[0] < 3_000 && ages_ms.iter().enumerate().all(exceeds_delay), "{ages_ms:?}");
+}
+
+#[test]
+fn a_demoted_leader_that_stays_completes_its_slow_writes() {
+    let it = &mut cluster();
+    it.create_topic("kept", &[0], &[("flush.messages", "1")]);
+    cut_off_from_leaders(it);
+    it.wait_until("it is demoted", |it| it.image().demotion(NodeId(1)).is_some());
+    it.run_ms(3_000);
+    let fault = Some(DirectoryFault::SlowSyncs(Delay::us(3_000_000, 3_000_000)));
+    it.runner.inject(Fault::Directory(0, FIRST_DIRECTORY, fault)).expect("no node fails");
+    let start = it.now();
+    assert_eq!(write_to_first(it, "kept"), ErrorCode::NONE);
+    assert!(it.ms_since(start) >= 3_000);
 }
 
 /// Pauses node 0, and sends it a write with `acks=1` meanwhile. Returns the result, and how long

@@ -180,6 +180,9 @@ impl PendingProduce {
                 // Only a closed connection makes this client refresh its metadata.
                 false => {
                     appends.outcomes().for_each(|it| exchange.count_error_codes(&[it.error]));
+                    // The response is not sent, but its refusals must be noted.
+                    let response = &mut request.response(&mut appends.outcomes());
+                    leader_hints::add_to_produce(exchange, response);
                     exchange.close(None);
                 }
             };

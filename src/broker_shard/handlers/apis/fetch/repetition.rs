@@ -20,9 +20,9 @@ pub(super) fn applies(exchange: &Exchange<'_>, mode: &FetchMode, partitions: usi
 pub(super) fn is_plain<'a>(mut results: impl Iterator<Item = &'a Fetched>, bytes_max: u32) -> bool {
     let mut total = Readiness::NONE;
     results.all(|it| {
-        // Errors and redirections count as more than any limit.
         total += it.readiness;
-        let is_withheld = it.bytes == 0 && it.readiness > Readiness::NONE;
+        let is_refused = || it.error.is_error() || it.details.is_some();
+        let is_withheld = it.bytes == 0 && (it.readiness > Readiness::NONE || is_refused());
         !(total.reaches(bytes_max) || is_withheld || it.exceeds_limit || it.is_remote)
     })
 }
