@@ -7,6 +7,7 @@ use base::{Duration, PartitionIndex};
 use broker_replicas::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
+use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
@@ -45,6 +46,7 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: FindCoordinatorRequest = frame.body()?;
+    dismissal::on_find_coordinator(exchange);
     let (topic, resource) = match request.key_type {
         GROUP => (OFFSETS_TOPIC, Resource::Group),
         TRANSACTION => (TRANSACTIONS_TOPIC, Resource::TransactionalId),

@@ -11,7 +11,7 @@ use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
-use broker_shard::handlers::dismissal::{self, MetadataVerdict};
+use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
@@ -51,7 +51,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let view = exchange.cx.view.expect("there is an image before there are connections");
-    let MetadataVerdict::Withhold(withheld) = dismissal::judge_metadata(exchange) else {
+    let Some(withheld) = dismissal::withheld_leaders(exchange) else {
         exchange.close(None);
         return Ok(());
     };

@@ -7,7 +7,7 @@ use base::{Duration, Instant, Locked, SortedMap, SortedSet};
 use shard_messages::PartitionKey;
 
 /// For how long after a refusal the client is told that the partition has no leader.
-const WITHHOLDING: Duration = Duration::from_secs(5);
+pub const WITHHOLDING: Duration = Duration::from_secs(5);
 /// When a refusal is forgotten. The rest of this time lets a client that reaches no other broker,
 /// or another one with the same address and id, find the records that are stored here.
 const RETENTION: Duration = Duration::from_secs(8);
@@ -31,16 +31,18 @@ struct Table {
 }
 
 impl RefusedClients {
-    /// Records a refusal, unless an earlier one is still remembered.
-    pub fn record(&self, now: Instant, client: ClientKey, partition: PartitionKey) {
+    /// Records a refusal, unless an earlier one is still remembered. Returns whether one is.
+    pub fn record(&self, now: Instant, client: ClientKey, partition: PartitionKey) -> bool {
         self.0.with(|table| {
             table.expire(now);
-            if table.len < REFUSALS_MAX {
-                let partitions = table.refused_at.entry(client).or_default();
-                table.len += usize::from(!partitions.contains_key(&partition));
-                partitions.entry(partition).or_insert(now);
+            let is_known =
+                table.refused_at.get(&client).is_some_and(|it| it.contains_key(&partition));
+            if !is_known && table.len < REFUSALS_MAX {
+                table.refused_at.entry(client).or_default().insert(partition, now);
+                table.len += 1;
             }
-        });
+            is_known
+        })
     }
 
     /// The partitions whose leader the client is not told. `None` if it has not been refused.
@@ -93,7 +95,7 @@ mod tests {
     fn a_client_that_is_refused_all_the_time_is_told_the_leader_in_between() {
         let table = RefusedClients::default();
         let withheld = (0..10).map(|second| {
-            table.record(at(second), 1, key(0));
+            assert_eq!(table.record(at(second), 1, key(0)), second % 8 > 0);
             assert_eq!(table.withheld_from(at(second), 2), None);
             table.withheld_from(at(second), 1).unwrap().len()
         });
@@ -103,7 +105,7 @@ mod tests {
     #[test]
     fn a_full_table_takes_refusals_again_when_others_have_expired() {
         let table = RefusedClients::default();
-        (0..REFUSALS_MAX).for_each(|index| table.record(at(0), 1, key(index)));
+        (0..REFUSALS_MAX).for_each(|index| _ = table.record(at(0), 1, key(index)));
         for (second, is_recorded) in [(7, false), (8, true)] {
             table.record(at(second), 2, key(0));
             assert_eq!(table.withheld_from(at(second), 2).is_some(), is_recorded);

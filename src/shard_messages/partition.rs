@@ -247,11 +247,11 @@ pub struct PartitionUpdate {
 pub struct Fetched {
     /// The partition's error code.
     pub error: ErrorCode,
-    /// The high watermark; −1 with an error.
+    /// The high watermark; −1 with most errors.
     pub high_watermark: Offset,
-    /// The last stable offset; −1 with an error.
+    /// The last stable offset; −1 with most errors.
     pub last_stable_offset: Offset,
-    /// The log start offset; −1 with an error.
+    /// The log start offset; −1 with most errors.
     pub log_start_offset: Offset,
     /// The batches. The last one may be incomplete.
     pub parts: Parts,

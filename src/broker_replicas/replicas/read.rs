@@ -117,6 +117,7 @@ impl Reader {
         if let Err(refusal) = validate(cx, (log, partition), (mode, part), fetched) {
             match refusal {
                 Refusal::Error(code) => reject(fetched, code),
+                Refusal::DeadEnd if partition.is_leader() => *fetched = refusal_at_end(log),
                 Refusal::DeadEnd => *fetched = send_away(cx, mode, part),
             }
             return Ok(());
@@ -266,8 +267,19 @@ fn lasting_refusal() -> Fetched {
     Fetched { readiness: Readiness::NONE, ..Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
 }
 
-/// The result at a dead end (decision 0108). After an error, franz-go and older Java consumers stay
-/// with a follower, but all of them obey a preferred replica. That waits too, because the leader
+/// A leader's result at a dead end. With its offsets, the home shard can send an empty one instead.
+#[cold]
+fn refusal_at_end(log: &ManagedLog) -> Fetched {
+    Fetched {
+        high_watermark: log.high_watermark(),
+        last_stable_offset: log.last_stable_offset(),
+        log_start_offset: log.log_start_offset(),
+        ..lasting_refusal()
+    }
+}
+
+/// A follower's result at a dead end (decision 0108). After an error, franz-go and older Java
+/// consumers stay, but all of them obey a preferred replica. That waits too, because the leader
 /// sends the consumer back while the metadata of the two differs.
 #[cold]
 fn send_away(cx: &Context<'_>, mode: &FetchMode, part: &FetchPartition) -> Fetched {

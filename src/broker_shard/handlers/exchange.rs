@@ -56,6 +56,8 @@ pub struct Caches {
     pub possible_changes: PossibleChanges,
     /// Since when the node has refused clients because it has probably lost their partitions.
     pub(super) dismisses_since: Option<Instant>,
+    /// The connections that the next health check closes, if they are still unused.
+    pub(super) dismissed: SortedSet<SocketId>,
     pub(super) encoder: Encoder,
     /// Where the generated code encodes a small response.
     pub(super) response_buffer: Vec<u8>,

@@ -23,7 +23,8 @@ pub(super) fn add_to_produce(exchange: &Exchange<'_>, response: &mut ProduceResp
     for topic in &mut response.responses {
         for row in &mut topic.partition_responses {
             if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
-                && !dismissal::on_refusal(exchange, (&topic.name, topic.topic_id), row.index)
+                && dismissal::on_refusal(exchange, (&topic.name, topic.topic_id), row.index)
+                    .is_none()
                 && let Some(hints) = &mut hints
             {
                 let id = hints.image.topic_id(&topic.name).unwrap_or(topic.topic_id);
@@ -45,7 +46,9 @@ pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse
         for row in &mut topic.partitions {
             let (name, index) = ((&*topic.topic, topic.topic_id), row.partition_index);
             let has_hint = match row.error_code {
-                ErrorCode::NOT_LEADER_OR_FOLLOWER => !dismissal::on_refusal(exchange, name, index),
+                ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+                    dismissal::on_refusal(exchange, name, index).is_none()
+                }
                 other => other == ErrorCode::FENCED_LEADER_EPOCH,
             };
             if let Some(hints) = hints.as_mut().filter(|_| has_hint) {

@@ -91,6 +91,7 @@ impl Handlers {
                 setup.shared.log_limits.possible_changes.clone(),
             ),
             dismisses_since: None,
+            dismissed: Default::default(),
             encoder: Default::default(),
             response_buffer: Vec::new(),
             spare_fetches: Default::default(),
@@ -178,7 +179,11 @@ impl Handlers {
     }
 
     /// Starts or ends to send the clients away that this broker refuses.
-    pub(crate) fn set_dismissing(&mut self, cx: &Context<'_>, is_dismissing: bool) {
+    pub(crate) fn set_dismissing(&mut self, cx: &mut Context<'_>, is_dismissing: bool) {
+        for socket in std::mem::take(&mut self.caches.dismissed) {
+            let server = self.requests.server_mut();
+            server.dismiss_unused(cx.now.mono, socket, dismissal::IDLE_TIME_MIN, cx.effects);
+        }
         if is_dismissing {
             self.caches.dismisses_since.get_or_insert(cx.now.mono);
         } else if self.caches.dismisses_since.take().is_some() {

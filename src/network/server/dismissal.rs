@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use base::{Duration, Instant, Token};
-use io_api::Effects;
+use io_api::{Effects, SocketId};
 
 use super::Server;
 use crate::RequestContext;
@@ -51,6 +51,20 @@ impl<S: Default> Server<S> {
         let used_at = if it.skips_responses { now } else { it.used_at.max(it.resumed_at) };
         let times = (now.since(it.opened_at), now.since(used_at));
         (!is_tool && !self.belongs_to_node(it)).then_some(times)
+    }
+
+    /// Closes a connection unless it has had a Produce or Fetch request within `time`.
+    pub fn dismiss_unused<M>(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        time: Duration,
+        effects: &mut Effects<M>,
+    ) {
+        let is_unused =
+            |token: &Token| self.connections.get(*token).is_some_and(|it| it.used_at + time <= now);
+        let token = self.by_socket.get(&socket).copied().filter(is_unused);
+        self.dismiss(now, Vec::from_iter(token), effects);
     }
 
     /// Closes the connections on which a selected request has waited this long for a shard.

@@ -8,8 +8,8 @@ use protocol::fetch_response::PartitionData;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{
-    AddPartitionsToTxnRequest, EndTxnRequest, ErrorCode, FetchRequest, InitProducerIdRequest,
-    MetadataRequest, OffsetCommitRequest, Request,
+    AddPartitionsToTxnRequest, EndTxnRequest, ErrorCode, FetchRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, MetadataRequest, OffsetCommitRequest, Request,
 };
 use records::{BatchBuilder, Compression, NewRecord};
 use sim::fault::Fault;
@@ -113,6 +113,7 @@ fn isolated_leader() -> Cluster {
     let mut it = cluster();
     it.create_topic("moved", &[0, 1, 2], &[]);
     it.create_topic("kept", &[0], &[]);
+    it.create_topic(OFFSETS, &[0, 1, 2], &[]);
     ["moved", "kept"].into_iter().for_each(|topic| _ = it.write(topic, RECORD));
     isolate(&mut it);
     it
@@ -251,16 +252,57 @@ fn a_deposed_leader_without_metadata_refuses_writes_only_where_it_was_replaced()
 
 #[test]
 fn an_isolated_leader_refuses_a_consumer_only_after_its_last_record() {
-    for session_epoch in [-1, 0] {
-        let it = &mut isolated_leader();
-        poll_until(it, (fetch("moved", 1), session_epoch), |data| {
-            data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER
-        });
-        let connection = it.connect(0);
-        let leaders = ["moved", "kept"].map(|topic| named_leader(it, connection, topic));
-        assert_eq!(leaders, [Some(-1), Some(1)]);
-        let response = it.call_version(0, 12, &fetch("moved", 0));
-        assert_eq!(batches(&response.responses[0].partitions[0]).len(), 1);
+    let it = &mut isolated_leader();
+    it.run_ms(7_000);
+    let mut poll = |offset| {
+        let mut response = it.call_version(0, 12, &fetch("moved", offset));
+        let data = response.responses.remove(0).partitions.remove(0);
+        (data.error_code, batches(&data).len())
+    };
+    assert_eq!([poll(0), poll(0)], [(ErrorCode::NONE, 1); 2]);
+    poll_until(it, (fetch("moved", 1), -1), |it| it.error_code.is_error());
+    let connection = it.connect(0);
+    let leaders = ["moved", "kept"].map(|topic| named_leader(it, connection, topic));
+    assert_eq!(leaders, [Some(-1), Some(1)]);
+}
+
+#[test]
+fn an_isolated_leader_shows_a_consumer_the_end_of_the_log_before_it_refuses() {
+    let it = &mut isolated_leader();
+    it.run_ms(7_000);
+    for expected in [ErrorCode::NONE, ErrorCode::NOT_LEADER_OR_FOLLOWER] {
+        let response = it.call_version(0, 12, &fetch("moved", 1));
+        let data = &response.responses[0].partitions[0];
+        assert_eq!((data.error_code, data.high_watermark), (expected, 1));
+    }
+}
+
+#[test]
+fn an_isolated_leader_disconnects_a_consumer_with_a_session_instead_of_refusing_it() {
+    let it = &mut isolated_leader();
+    let (connection, start) = (it.connect(0), it.now());
+    let mut request = FetchRequest { session_epoch: 0, ..fetch("moved", 1) };
+    loop {
+        let pending = it.send(connection, 12, &request);
+        let Some(response) = it.receive(pending) else { break };
+        let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+        assert!(results.all(|it| it.error_code == ErrorCode::NONE) && it.ms_since(start) < 8_000);
+        request.session_id = response.session_id;
+        request.session_epoch += 1;
+    }
+}
+
+#[test]
+fn an_isolated_broker_closes_an_old_connection_after_the_lookup_of_a_coordinator() {
+    let it = &mut isolated_leader();
+    let request = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
+    let old = it.connect(0);
+    it.run_ms(7_000);
+    for (connection, stays_open) in [(it.connect(0), true), (old, false)] {
+        let pending = it.send(connection, 3, &request);
+        assert!(it.receive(pending).is_some());
+        it.run_ms(600);
+        assert_eq!(it.is_open(connection), stays_open);
     }
 }
 

@@ -10,7 +10,7 @@ use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
 
-use crate::handlers::leader_hints;
+use crate::handlers::{dismissal, leader_hints};
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
 
@@ -61,6 +61,10 @@ pub(super) fn send<T: Borrow<Fetched>>(
         return;
     }
     let (mut response, gaps) = results.to_response();
+    let has_records = results.partitions.iter().any(|(_, it)| it.borrow().bytes > 0);
+    if dismissal::review_fetch(exchange, &mut response, has_records) {
+        return exchange.close(None);
+    }
     leader_hints::add_to_fetch(exchange, &mut response);
     exchange.respond_with_gaps::<FetchRequest>(&response, gaps);
 }
