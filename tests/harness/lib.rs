@@ -35,7 +35,7 @@ pub use ports::reserve_ports;
 pub use process::{Process, own_cpu_seconds, signal};
 pub use program::{Jvm, Program};
 pub use properties::Properties;
-pub use proxy::{Link, Proxy};
+pub use proxy::{Link, Proxy, Watcher, Watchers};
 pub use retry::retry;
 pub use s3::S3Server;
 pub use tools::Tool;

@@ -1,7 +1,9 @@
 //! A TCP proxy between loopback ports that can fail, add delays and change its target.
 
+use std::fmt::Debug;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -15,6 +17,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 const MARKED_BYTES: usize = 128;
 /// How many reads a distant link holds in each direction.
 const DELAYED_READS_MAX: usize = 256;
+/// How often a held connection checks its link.
+const HOLD_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How a [`Proxy`] treats its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,10 +29,26 @@ pub enum Link {
     Late(Duration),
     /// It delays all bytes by half of this round trip, in each direction.
     Distant(Duration),
+    /// It delivers nothing until the link changes, and loses nothing, like TCP in a short outage.
+    Held,
     /// It accepts connections and discards what they send.
     Silent,
     /// It closes every connection.
     Down,
+}
+
+/// Follows one connection of a [`Proxy`], and chooses its link in place of the proxy.
+pub trait Watcher: Debug + Send + Sync {
+    /// The client has sent these bytes.
+    fn on_request(&self, bytes: &[u8]);
+    /// The link that applies now.
+    fn link(&self) -> Link;
+}
+
+/// Creates the watchers of a proxy's connections.
+pub trait Watchers: Debug + Send {
+    /// The watcher of a new connection.
+    fn watch(&self) -> Box<dyn Watcher>;
 }
 
 /// Dropping it closes its port and its connections.
@@ -40,8 +60,10 @@ pub struct Proxy {
 
 #[derive(Debug)]
 struct State {
-    /// `None` once the proxy is dropped.
-    target: Option<u16>,
+    target: u16,
+    /// `None` while the port is closed.
+    listener: Option<TcpListener>,
+    watchers: Option<Box<dyn Watchers>>,
     link: Link,
     /// The link applies to the connections whose first request contains this.
     marker: String,
@@ -54,6 +76,7 @@ struct Connection {
     server: TcpStream,
     awaits_response: AtomicBool,
     first_request: OnceLock<String>,
+    watcher: Option<Box<dyn Watcher>>,
 }
 
 impl Proxy {
@@ -62,19 +85,42 @@ impl Proxy {
     /// # Errors
     /// No port is free.
     pub fn start(target: u16) -> Result<Self, String> {
-        let port = reserve_ports(1)?;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let listener = listener.map_err(|error| format!("listening on port {port}: {error}"))?;
         let state = State {
-            target: Some(target),
+            target,
+            listener: None,
+            watchers: None,
             link: Link::Up,
             marker: String::new(),
             connections: Vec::new(),
         };
-        let state = Arc::new(Mutex::new(state));
-        let shared = Arc::clone(&state);
+        let proxy = Self { port: reserve_ports(1)?, state: Arc::new(Mutex::new(state)) };
+        proxy.open_port().map(|()| proxy)
+    }
+
+    /// Listens again after [`Proxy::close_port`].
+    ///
+    /// # Errors
+    /// The port is in use.
+    pub fn open_port(&self) -> Result<(), String> {
+        let describe = |error| format!("listening on port {}: {error}", self.port);
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, self.port)).map_err(describe)?;
+        lock(&self.state).listener = Some(listener.try_clone().map_err(describe)?);
+        let shared = Arc::clone(&self.state);
         thread::spawn(move || accept(&listener, &shared));
-        Ok(Self { port, state })
+        Ok(())
+    }
+
+    /// Refuses new connections, as the port of a process that has exited does.
+    pub fn close_port(&self) {
+        if let Some(listener) = lock(&self.state).listener.take() {
+            // On Linux, this ends listening at once, and wakes the accepting thread.
+            let _ = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
+        }
+    }
+
+    /// Gives each new connection a watcher.
+    pub fn set_watchers(&self, watchers: impl Watchers + 'static) {
+        lock(&self.state).watchers = Some(Box::new(watchers));
     }
 
     /// The port for clients.
@@ -84,7 +130,7 @@ impl Proxy {
 
     /// Sends new connections to another port, as a changed DNS name would.
     pub fn set_target(&self, target: u16) {
-        lock(&self.state).target = Some(target);
+        lock(&self.state).target = target;
     }
 
     /// Limits delays to the connections whose first bytes contain this text, such as a client id.
@@ -105,15 +151,15 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.set_link(Link::Down);
-        lock(&self.state).target = None;
-        // This wakes the accepting thread.
-        let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
+        self.close_port();
     }
 }
 
 fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
-    for client in listener.incoming().flatten() {
-        let Some(target) = lock(shared).target else { return };
+    let is_open =
+        |it: &io::Result<_>| !it.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::InvalidInput);
+    for client in listener.incoming().take_while(is_open).flatten() {
+        let target = lock(shared).target;
         let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else { continue };
         let mut state = lock(shared);
         if state.link == Link::Down {
@@ -124,6 +170,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
             server,
             awaits_response: false.into(),
             first_request: OnceLock::new(),
+            watcher: state.watchers.as_ref().map(|it| it.watch()),
         });
         state.connections.retain(|it| it.strong_count() > 0);
         state.connections.push(Arc::downgrade(&connection));
@@ -132,6 +179,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Mutex<State>>) {
             thread::spawn(move || {
                 // The connection ends whether a socket has failed or was closed.
                 let _ = thread::scope(|scope| connection.forward(is_request, &shared, scope));
+                connection.await_link(&shared);
                 connection.close();
             });
         }
@@ -151,19 +199,21 @@ impl Connection {
         state: &Mutex<State>,
         scope: &'a Scope<'a, '_>,
     ) -> io::Result<()> {
-        let Self { client, server, awaits_response, first_request } = self;
+        let Self { client, server, awaits_response, first_request, watcher } = self;
         let (mut from, mut to) = if is_request { (client, server) } else { (server, client) };
         to.set_nodelay(true)?;
         let (mut buffer, mut delayed) = (vec![0; BUFFER_BYTES], None);
         while let length @ 1.. = from.read(&mut buffer)? {
             let starts_response = awaits_response.swap(is_request, Ordering::SeqCst) && !is_request;
             let first = || String::from_utf8_lossy(&buffer[..length.min(MARKED_BYTES)]).into();
-            let link = lock(state).link_of(first_request.get_or_init(first));
+            first_request.get_or_init(first);
+            watcher.iter().filter(|_| is_request).for_each(|it| it.on_request(&buffer[..length]));
+            let link = self.await_link(state);
             match link {
                 Link::Silent | Link::Down => continue,
                 Link::Late(delay) if starts_response => thread::sleep(delay),
                 Link::Distant(_) if delayed.is_none() => delayed = Some(deliver_later(to, scope)),
-                Link::Up | Link::Late(_) | Link::Distant(_) => {}
+                Link::Up | Link::Late(_) | Link::Distant(_) | Link::Held => {}
             }
             let Some(delayed) = &delayed else {
                 to.write_all(&buffer[..length])?;
@@ -175,6 +225,18 @@ impl Connection {
             sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(())
+    }
+
+    /// The connection's link, once it is not held.
+    fn await_link(&self, state: &Mutex<State>) -> Link {
+        let first_request = self.first_request.get().map_or("", String::as_str);
+        let common = || lock(state).link_of(first_request);
+        loop {
+            match self.watcher.as_ref().map_or_else(common, |it| it.link()) {
+                Link::Held => thread::sleep(HOLD_INTERVAL),
+                link => return link,
+            }
+        }
     }
 
     fn close(&self) {
@@ -227,6 +289,13 @@ mod tests {
         echo(&stream).and_then(|()| echo(&stream)).unwrap();
         assert!(started.elapsed() >= 2 * delay);
 
+        proxy.set_link(Link::Held);
+        stream.set_read_timeout(Some(delay)).unwrap();
+        assert_eq!(echo(&stream).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        stream.set_read_timeout(None).unwrap();
+        proxy.set_link(Link::Up);
+        (&stream).read_exact(&mut [0]).unwrap();
+
         proxy.set_link(Link::Silent);
         stream.set_read_timeout(Some(delay)).unwrap();
         assert_eq!(echo(&stream).unwrap_err().kind(), io::ErrorKind::WouldBlock);
@@ -234,6 +303,12 @@ mod tests {
         proxy.set_link(Link::Down);
         assert!(echo(&stream).is_err() && echo(&connect()).is_err());
         proxy.set_link(Link::Up);
+        echo(&connect()).unwrap();
+
+        proxy.close_port();
+        let refusal = TcpStream::connect((Ipv4Addr::LOCALHOST, proxy.port())).unwrap_err();
+        assert_eq!(refusal.kind(), io::ErrorKind::ConnectionRefused);
+        proxy.open_port().unwrap();
         echo(&connect()).unwrap();
     }
 }

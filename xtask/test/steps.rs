@@ -200,7 +200,7 @@ fn javascript(root: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// `go vet` needs the modules, so the campaign `ecosystem` runs it.
+/// `go vet` needs the modules, so the campaigns that build them run it.
 fn gofmt(root: &Path) -> Result<(), String> {
     let mut command = Command::new("gofmt");
     command.args(["-l", "tests/blackbox/ecosystem/go"]).current_dir(root);

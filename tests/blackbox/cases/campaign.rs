@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use base::Random;
@@ -18,6 +19,7 @@ use protocol::produce_request::PartitionProduceData;
 
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
+use crate::comparison;
 use crate::crowds;
 use crate::full_disk;
 use crate::load::{
@@ -118,6 +120,12 @@ pub(crate) fn seed() -> u64 {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         full_or_short(u64::from(now.expect("a time after 1970").subsec_nanos()), SHORT_SEED)
     })
+}
+
+/// `CORELANE_SEEDS` consecutive seeds.
+fn seeds(first: u64, default_count: u64) -> Range<u64> {
+    let parse = |text: String| text.parse().expect("CORELANE_SEEDS is a positive number");
+    first..first + std::env::var("CORELANE_SEEDS").map(parse).map_or(default_count, NonZeroU64::get)
 }
 
 fn open_files(broker: &Broker) -> usize {
@@ -474,10 +482,20 @@ fn crowds() {
     let first = seed();
     log_progress(&format!("crowds, CORELANE_SEED={first}"));
     if is_full() {
-        let count = std::env::var("CORELANE_SEEDS").unwrap_or_else(|_| "20".into());
-        let count: NonZeroU64 = count.parse().expect("CORELANE_SEEDS is a positive number");
-        crowds::compare_with_kafka(first..first + count.get(), log_progress);
+        crowds::compare_with_kafka(seeds(first, 20), log_progress);
     } else {
         crowds::check_alone(first, log_progress);
+    }
+}
+
+/// Plain clients during ordinary events. The full form compares `CORELANE_SEEDS` seeds with Kafka.
+#[test]
+fn comparison() {
+    if is_full() {
+        // Fixed seeds let a run reuse Kafka's results.
+        let first = std::env::var_os("CORELANE_SEED").map_or(1, |_| seed());
+        comparison::compare_with_kafka(seeds(first, 10), log_progress);
+    } else {
+        comparison::check_stored_limits(log_progress);
     }
 }

@@ -11,17 +11,20 @@ import (
 // The library has no idempotent producer.
 func produceWithKafkaGo(stop context.Context, brokers []string, topic string) error {
 	writer := &kafka.Writer{
-		Addr:         kafka.TCP(brokers...),
-		Topic:        topic,
-		Balancer:     &kafka.Hash{},
-		RequiredAcks: kafka.RequireAll,
-		Async:        true,
+		Addr:     kafka.TCP(brokers...),
+		Topic:    topic,
+		Balancer: &kafka.Hash{},
+		Async:    true,
 		Completion: func(messages []kafka.Message, err error) {
 			for _, message := range messages {
 				printDelivery(message.Value, err)
 			}
 		},
 	}
+	if settings["acks"] == "all" {
+		writer.RequiredAcks = kafka.RequireAll
+	}
+	kafka.DefaultTransport.(*kafka.Transport).ClientID = settings["client.id"]
 	sendNumbers(stop, func(key, value []byte) {
 		message := kafka.Message{Key: key, Value: value}
 		if err := writer.WriteMessages(context.Background(), message); err != nil {
@@ -32,6 +35,7 @@ func produceWithKafkaGo(stop context.Context, brokers []string, topic string) er
 }
 
 func consumeWithKafkaGo(stop context.Context, brokers []string, topic string) error {
+	kafka.DefaultDialer.ClientID = settings["client.id"]
 	reader := kafka.NewReader(kafka.ReaderConfig{
 		Brokers:        brokers,
 		GroupID:        topic,
@@ -47,7 +51,7 @@ func consumeWithKafkaGo(stop context.Context, brokers []string, topic string) er
 			err = reader.CommitMessages(stop, message)
 		}
 		if err != nil {
-			log.Print(err)
+			printError(err)
 		}
 	}
 	return reader.Close()

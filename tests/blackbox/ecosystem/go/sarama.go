@@ -1,31 +1,34 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"log"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
 )
 
-func produceWithSarama(stop context.Context, brokers []string, topic string) error {
-	return produceWithConfig(stop, brokers, topic, sarama.NewConfig())
-}
-
-func produceWithIdempotentSarama(stop context.Context, brokers []string, topic string) error {
+func saramaConfig() *sarama.Config {
 	config := sarama.NewConfig()
-	config.Producer.Idempotent = true
-	config.Net.MaxOpenRequests = 1
-	return produceWithConfig(stop, brokers, topic, config)
+	config.ClientID = cmp.Or(settings["client.id"], config.ClientID)
+	config.RackID = settings["client.rack"]
+	if settings["acks"] == "all" {
+		config.Producer.RequiredAcks = sarama.WaitForAll
+	}
+	if retries, err := strconv.Atoi(settings["retries"]); err == nil {
+		config.Producer.Retry.Max = retries
+	}
+	if settings["enable.idempotence"] == "true" {
+		config.Producer.Idempotent = true
+		config.Net.MaxOpenRequests = 1
+	}
+	return config
 }
 
-func produceWithConfig(
-	stop context.Context, brokers []string, topic string, config *sarama.Config,
-) error {
-	config.Producer.RequiredAcks = sarama.WaitForAll
-	// The default of three retries, 100 ms apart, can run out during a failover, on Kafka too.
-	config.Producer.Retry.Max = 100
+func produceWithSarama(stop context.Context, brokers []string, topic string) error {
+	config := saramaConfig()
 	config.Producer.Return.Successes = true
 	producer, err := sarama.NewAsyncProducer(brokers, config)
 	if err != nil {
@@ -53,7 +56,7 @@ func produceWithConfig(
 }
 
 func consumeWithSarama(stop context.Context, brokers []string, topic string) error {
-	config := sarama.NewConfig()
+	config := saramaConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	group, err := sarama.NewConsumerGroup(brokers, topic, config)
 	if err != nil {
@@ -62,7 +65,7 @@ func consumeWithSarama(stop context.Context, brokers []string, topic string) err
 	// Each call lasts for one generation of the group.
 	for stop.Err() == nil {
 		if err := group.Consume(stop, []string{topic}, printer{}); err != nil {
-			log.Print(err)
+			printError(err)
 			time.Sleep(time.Second)
 		}
 	}

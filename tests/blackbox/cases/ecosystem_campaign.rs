@@ -1,17 +1,7 @@
 //! Clients and stream processors of other projects, during rolling restarts and kills.
 //!
-//! Each client is a program of `tests/blackbox/ecosystem` that runs until SIGTERM:
-//!
-//! | Arguments | Work | Lines of output |
-//! |---|---|---|
-//! | `produce BROKERS TOPIC` | sends up to 100 numbers per second | `acked N`, `failed N ERROR` |
-//! | `consume BROKERS TOPIC` | reads as the group `TOPIC` | `read N PARTITION OFFSET` |
-//!
-//! The numbers count from 0, and their keys are their last two digits. Flink and Spark copy them
-//! from the producer's topic to the consumer's.
-
-mod checker;
-mod programs;
+//! Each client has a producer and a consumer ([`crate::client_programs`]). Flink and Spark copy the
+//! numbers from the producer's topic to the consumer's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,9 +12,9 @@ use std::time::{Duration, Instant};
 use blackbox::{Cluster, Running, TestClient, WAIT_TIMEOUT, await_that, kcat};
 use harness::{Process, retry};
 
-use self::checker::{Allowed, History};
-use self::programs::{Job, Library, output};
 use crate::campaign::log_progress;
+use crate::client_programs::checker::{Allowed, History};
+use crate::client_programs::{Job, Library, lines, output};
 
 const NODES: [i32; 3] = [1, 2, 3];
 const PARTITIONS: i32 = 6;
@@ -39,7 +29,12 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "4"),
 ];
 
-const FRANZ_GO: Library = Library::Go("franz-go");
+/// It also reads the transactions of Flink.
+const FRANZ_GO: Library = Library::Go("franz-go isolation.level=read_committed");
+/// The default of three retries, 100 ms apart, can run out during a failover, on Kafka too.
+const SARAMA: Library = Library::Go("sarama acks=all retries=100");
+const IDEMPOTENT_SARAMA: Library =
+    Library::Go("sarama acks=all retries=100 enable.idempotence=true");
 const EXACT: Allowed = Allowed { failed: false, duplicated: false, reordered: false };
 /// A producer without idempotence repeats a batch, and so does Spark after its kill.
 const DUPLICATES: Allowed = Allowed { duplicated: true, ..EXACT };
@@ -47,9 +42,9 @@ const DUPLICATES: Allowed = Allowed { duplicated: true, ..EXACT };
 const FAILURES_AND_DUPLICATES: Allowed = Allowed { failed: true, ..DUPLICATES };
 const CLIENTS: [Case; 8] = [
     case("franz-go", FRANZ_GO, None, EXACT),
-    case("sarama", Library::Go("sarama"), None, DUPLICATES),
-    case("sarama-idempotent", Library::Go("sarama-idempotent"), None, EXACT),
-    case("kafka-go", Library::Go("kafka-go"), None, FAILURES_AND_DUPLICATES),
+    case("sarama", SARAMA, None, DUPLICATES),
+    case("sarama-idempotent", IDEMPOTENT_SARAMA, None, EXACT),
+    case("kafka-go", Library::Go("kafka-go acks=all"), None, FAILURES_AND_DUPLICATES),
     case("kafkajs", Library::KafkaJs, None, FAILURES_AND_DUPLICATES),
     case("aiokafka", Library::Aiokafka, None, EXACT),
     case("flink", FRANZ_GO, Some(Job::Flink), EXACT),
@@ -216,7 +211,7 @@ impl Scene {
         self.clients.iter_mut().for_each(|it| it.start(Role::NextConsumer));
         self.await_progress("three kills without consumers");
         for (client, committed) in self.clients.iter().zip(before) {
-            for line in client.lines(Role::NextConsumer, "read") {
+            for line in lines(&client.log(Role::NextConsumer), "read") {
                 let (offset, start) = (line[2] as i64, committed[line[1] as usize]);
                 assert!(offset >= start, "{} read {line:?} again, below {start}", client.name);
             }
@@ -319,15 +314,7 @@ impl Client {
         output(&format!("run/{}-{role:?}.log", self.name))
     }
 
-    /// The leading numbers of each complete line that starts with `word`.
-    fn lines(&self, role: Role, word: &str) -> Vec<Vec<u64>> {
-        let text = fs::read_to_string(self.log(role)).expect("a log");
-        let lines = text.split_inclusive('\n').filter_map(|it| it.strip_suffix('\n'));
-        let lines = lines.filter_map(|it| it.strip_prefix(word)?.strip_prefix(' '));
-        lines.map(|it| it.split(' ').map_while(|it| it.parse().ok()).collect()).collect()
-    }
-
     fn numbers(&self, role: Role, word: &str) -> BTreeSet<u64> {
-        self.lines(role, word).iter().filter_map(|it| it.first().copied()).collect()
+        lines(&self.log(role), word).iter().filter_map(|it| it.first().copied()).collect()
     }
 }

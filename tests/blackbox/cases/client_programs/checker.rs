@@ -3,42 +3,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The programs use a number's remainder as its key.
-const KEYS: u64 = 100;
+pub(crate) const KEYS: u64 = 100;
 
 /// The deviations that a client may show. Each was also seen with Kafka.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Allowed {
-    pub(super) failed: bool,
-    pub(super) duplicated: bool,
-    pub(super) reordered: bool,
+pub(crate) struct Allowed {
+    pub(crate) failed: bool,
+    pub(crate) duplicated: bool,
+    pub(crate) reordered: bool,
 }
 
 /// The numbers that a client has handled.
 #[derive(Debug)]
-pub(super) struct History {
-    pub(super) acked: BTreeSet<u64>,
-    pub(super) failed: BTreeSet<u64>,
-    pub(super) read: BTreeSet<u64>,
+pub(crate) struct History {
+    pub(crate) acked: BTreeSet<u64>,
+    pub(crate) failed: BTreeSet<u64>,
+    pub(crate) read: BTreeSet<u64>,
     /// What a `read_committed` consumer finds at the end, in the order of each partition.
-    pub(super) stored: Vec<u64>,
+    pub(crate) stored: Vec<u64>,
 }
 
 /// How many records had each outcome.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     acked: usize,
     failed: usize,
-    lost: usize,
+    pub(crate) lost: usize,
     unread: usize,
     /// Stored, read or skipped, although the producer has reported no result.
     unreported: usize,
-    duplicated: usize,
+    pub(crate) duplicated: usize,
     /// First stored after a higher number with the same key.
-    reordered: usize,
+    pub(crate) reordered: usize,
 }
 
 impl History {
-    pub(super) fn count(&self) -> Counts {
+    pub(crate) fn count(&self) -> Counts {
         let (mut counts, mut stored, mut highest) =
             (Counts::default(), BTreeSet::new(), BTreeMap::new());
         for &number in &self.stored {
@@ -63,7 +63,7 @@ impl History {
 }
 
 impl Counts {
-    pub(super) fn are_within(&self, allowed: Allowed) -> bool {
+    pub(crate) fn are_within(&self, allowed: Allowed) -> bool {
         self.acked > 0
             && self.lost + self.unread + self.unreported == 0
             && (self.failed == 0 || allowed.failed)
