@@ -6,7 +6,7 @@ import sys
 import time
 from threading import Event
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 KEYS = 100
 BURST = int(os.environ.get("BURST", "1"))
@@ -37,7 +37,10 @@ def produce(stop: Event, settings: dict[str, str], topic: str) -> None:
             if len(producer) >= UNANSWERED_MAX:
                 continue
         report(f"sent {number}")
-        producer.produce(topic, str(number), str(number % KEYS), on_delivery=report_delivery)
+        try:
+            producer.produce(topic, str(number), str(number % KEYS), on_delivery=report_delivery)
+        except KafkaException as error:
+            report(f"failed {number}", f" {error}")
         number += 1
     while len(producer):
         producer.poll(1)
