@@ -76,6 +76,10 @@ impl Nodes {
     /// Stops a node gracefully, without keeping other events waiting.
     pub(super) fn stop(&self, id: i32) {
         self.with(id, |it| it.signal("TERM"));
+        // A proxy that accepts connections and closes them makes franz-go fail its records.
+        let address = self.with(id, |it| it.address());
+        await_that(&format!("node {id} stops listening"), || TcpStream::connect(&address).is_err());
+        self.proxies[&id].close_port();
         await_that(&format!("node {id} exits"), || self.with(id, Broker::has_exited));
         self.kill(id);
     }
