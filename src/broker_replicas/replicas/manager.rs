@@ -32,10 +32,10 @@ use super::census::Census;
 use super::coordinator_feed::{CoordinatorFeed, PartitionEvent};
 use super::deferred::{Deferred, Retry};
 use super::diversion::{Diversion, Origin};
-use super::drains::Drains;
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
+use super::held_batches::HeldBatches;
 use super::isr::IsrChanges;
 use super::log_reports;
 use super::lookups::Lookups;
@@ -79,7 +79,7 @@ pub struct ReplicaManager {
     subscriptions: Subscriptions,
     deferred: Deferred,
     diversion: Diversion,
-    drains: Drains,
+    held: HeldBatches,
     weak: WeakWriters,
     expiry: Expiry,
     isr_changes: IsrChanges,
@@ -112,7 +112,7 @@ impl ReplicaManager {
             subscriptions: Subscriptions::default(),
             deferred: Deferred::default(),
             diversion: Diversion::default(),
-            drains: Drains::default(),
+            held: HeldBatches::default(),
             weak: WeakWriters::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
@@ -770,7 +770,7 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         let error = self.partitions.leader(logs, logs[token].key()).err();
         self.partitions.guards_mut().on_resigned(token);
-        let held = self.drains.take_held(token).iter().map(|batch| batch.slot).collect();
+        let held = self.held.take(logs[token].key()).iter().map(|batch| batch.slot).collect();
         let queued = [self.appender.discard(logs, token), self.verifier.discard(token), held];
         for slot in queued.concat() {
             self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -788,8 +788,11 @@ impl ReplicaManager {
         state: &metadata::Partition,
     ) {
         let logs = self.storage.logs_mut();
-        let token = logs.open(cx, log);
+        let (key, token) = (log.key, logs.open(cx, log));
         self.partitions.add(token).update(cx, &mut logs[token], state);
+        for batch in self.held.take(key) {
+            self.verify_and_append(cx, batch);
+        }
     }
 
     /// Applies a change of the leader, the replicas or the ISR.
@@ -816,7 +819,7 @@ impl ReplicaManager {
             self.propose_isr(cx, token);
         }
         self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
-        for batch in self.drains.take_held(token) {
+        for batch in self.held.take(key) {
             self.verify_and_append(cx, batch);
         }
     }

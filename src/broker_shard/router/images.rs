@@ -109,12 +109,11 @@ impl Router {
         self.advance_deletions(cx);
     }
 
-    /// Applies further changes in this turn until the replicas that a request names exist. The home
+    /// Applies further changes in this turn until the replicas that a read names exist. The home
     /// shard has routed it by an image whose additions may still be queued here.
     #[cold]
     pub(super) fn add_requested_replicas(&mut self, cx: &mut Context<'_>, request: &Request) {
         let keys: Vec<_> = match request {
-            Request::Append(append) => append.partitions.iter().map(|it| it.key).collect(),
             Request::Fetch(fetch) => fetch.partitions.iter().map(|it| it.key).collect(),
             Request::Partitions(operations) => operations.iter().map(|(key, _)| *key).collect(),
             _ => return,
@@ -159,6 +158,8 @@ impl Router {
                 }
             }
         }
+        let is_behind = self.publisher.has_work() || self.publisher.drain_deadline().is_some();
+        self.replicas.set_metadata_behind(cx, is_behind);
         if self.publisher.has_registered() {
             self.replicas.log_manager_mut().logs_mut().on_configs_current();
         }

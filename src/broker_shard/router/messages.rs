@@ -20,9 +20,6 @@ impl Router {
     pub(super) fn on_message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
         match message {
             Message::Request { id, body: body @ (Request::Append(_) | Request::Session(_)) } => {
-                if self.publisher.has_work() {
-                    self.add_requested_replicas(cx, &body);
-                }
                 self.replicas.handle_request(cx, Requester { shard: from, id }, body);
             }
             Message::Reply { body: Reply::SessionUpdate(report), .. } => {

@@ -879,7 +879,8 @@ proptest! {
         sent in proptest::collection::vec((0..3_i64, -1..2_i16, 0..3_i32, 1..4_usize), 0..10),
         now_ms in prop_oneof![Just(i64::MIN), Just(i64::MAX), Just(0)],
     ) {
-        let mut producers = Producers::from_snapshot(Offset(7), &format_snapshot(states), now_ms, 1_000).unwrap();
+        let snapshot = format_snapshot(states);
+        let mut producers = Producers::from_snapshot(Offset(7), &snapshot, now_ms, 1_000).unwrap();
         for (index, (id, epoch, sequence, records)) in (0..).zip(sent) {
             let batch = batch_of(Offset(index * 10), (id, epoch), sequence, records, 0);
             let _ = producers.check(batch.header());

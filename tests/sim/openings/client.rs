@@ -15,8 +15,9 @@ use crate::history::Counts;
 use crate::scripted::{Cluster, produce_request};
 use crate::violation::{Violation, ensure};
 
-/// How long a write may wait. The paced creation of a large topic takes longer.
-const WRITE_MS_MAX: u64 = 3_000;
+/// How long a write may wait. The leader and then its followers create their logs, each of which
+/// can take 1.5 s on a slow disk. A slow recovery takes longer.
+const WRITE_MS_MAX: u64 = 5_000;
 /// How long partitions may lack a leader or a replica while the brokers run.
 const RECOVERY_MS_MAX: u64 = 90_000;
 /// The shards of a broker receive an image at slightly different times.

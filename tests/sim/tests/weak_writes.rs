@@ -147,7 +147,7 @@ fn cut_off(it: &mut Cluster, time: Duration) {
 fn delay_syncs(it: &mut Cluster, directory: &'static str, time: Duration) {
     let us = time.as_micros() as u64;
     let fault = DirectoryFault::SlowSyncs(Delay::us(us, us));
-    inject(it, Fault::Directory(SICK, directory, Some(fault).filter(|_| us > 0)));
+    inject(it, Fault::Directory(SICK, directory, (us > 0).then_some(fault)));
 }
 
 fn cause(it: &Cluster) -> Option<Cause> {

@@ -38,10 +38,19 @@ impl ReplicaManager {
         error: ErrorCode,
     ) {
         match self.logs().find(batch.part.key) {
-            Some(token) if self.partitions[token].drain == Drain::Holding => {
-                self.drains.hold(token, batch);
-            }
+            Some(token) if self.partitions[token].drain == Drain::Holding => self.held.hold(batch),
+            None if self.held.is_metadata_behind => self.held.hold(batch),
             _ => self.produces.reject(cx, batch.slot, error),
+        }
+    }
+
+    /// While changes of metadata are queued or postponed, a batch for an unknown replica waits for
+    /// its addition. Afterwards, nothing can add it.
+    pub fn set_metadata_behind(&mut self, cx: &mut Context<'_>, is_behind: bool) {
+        if std::mem::replace(&mut self.held.is_metadata_behind, is_behind) && !is_behind {
+            for batch in self.held.take_all() {
+                self.produces.reject(cx, batch.slot, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
         }
     }
 }
