@@ -58,6 +58,13 @@ impl Sessions {
         self.by_broker.insert(broker, session);
     }
 
+    /// Extends all sessions by a time in which the controller has not read heartbeats.
+    pub fn extend(&mut self, now: Instant, by: Duration) {
+        for session in self.by_broker.values_mut() {
+            session.last_heartbeat = now.min(session.last_heartbeat + by);
+        }
+    }
+
     /// Ends a session, so that a restarted broker can register without waiting for it to expire.
     pub fn end(&mut self, broker: NodeId) {
         self.by_broker.remove(&broker);

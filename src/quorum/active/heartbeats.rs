@@ -18,6 +18,8 @@ const LOGGED_REJECTIONS_MAX: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Heartbeats {
     sessions: Sessions,
+    /// When the sessions were last checked for expiry.
+    checked_at: Instant,
     /// The incarnation id of the broker in this process.
     local_broker: Uuid,
     /// The latest rejected registrations, so that their retries are not logged.
@@ -35,7 +37,8 @@ impl Heartbeats {
     ) -> Self {
         let mut sessions = Sessions::new(session_timeout);
         sessions.begin(now, image);
-        Self { sessions, local_broker, logged_rejections: VecDeque::new(), contact: None }
+        let logged_rejections = VecDeque::new();
+        Self { sessions, checked_at: now, local_broker, logged_rejections, contact: None }
     }
 
     pub(crate) fn register(
@@ -137,6 +140,9 @@ impl Heartbeats {
         params: &Params,
         image: &Image,
     ) -> Proposal<bool> {
+        // After a pause of the controller, the heartbeats of healthy brokers are still queued.
+        let elapsed = now.since(std::mem::replace(&mut self.checked_at, now));
+        self.sessions.extend(now, elapsed.saturating_sub(self.check_interval() * 2));
         let records = controller::fence_stale_broker(params, image, &mut self.sessions, now);
         records.map_or(Proposal::no_records(false), |records| Proposal::new(records, true))
     }

@@ -292,3 +292,16 @@ fn when_disabled_only_the_session_timeout_fences() {
         assert_eq!(cluster.fencings(), fencings);
     }
 }
+
+#[test]
+fn a_controller_that_resumes_fences_only_the_brokers_that_are_gone() {
+    const CONTROLLER: usize = 3;
+    let mut cluster = sim::scripted::Cluster::with_brokers(3, &[]);
+    cluster.create_topic("t", &[0, 1], &[]);
+    let epoch = cluster.partition("t", 0).leader_epoch;
+    cluster.world().pause(CONTROLLER, Duration::from_secs(12));
+    cluster.world().pause(2, Duration::from_secs(60));
+    cluster.run_ms(25_000);
+    let alive = Vec::from_iter(cluster.image().alive_brokers().map(|it| it.id.0));
+    assert_eq!((alive, cluster.partition("t", 0).leader_epoch), (vec![1, 2], epoch));
+}
