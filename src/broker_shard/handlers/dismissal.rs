@@ -17,16 +17,21 @@ pub(super) const IDLE_TIME_MIN: Duration = Duration::from_secs(1);
 /// The default of librdkafka's `reconnect.backoff.max.ms`. It doubles its delay with each
 /// connection, and counts that delay from the start of the previous one.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
+/// librdkafka replaces its only connection at once, and tries another broker only during a delay.
+/// For this long, a refused client therefore also loses new connections that ask for metadata.
+const INSISTENCE: Duration = Duration::from_secs(4);
 
 /// The partitions that a Metadata response shows without a leader. `None` if the connection is to
 /// be closed instead.
 pub fn withheld_leaders(exchange: &Exchange<'_>) -> Option<SortedSet<PartitionKey>> {
     let (now, table) = (exchange.cx.now.mono, &exchange.cx.setup.shared.refused_clients);
-    let since = exchange.caches.dismisses_since;
-    match since.and_then(|_| table.withheld_from(now, client_key(exchange))) {
-        Some(withheld) => (!is_dispensable(exchange)).then_some(withheld),
-        None => Some(SortedSet::new()),
-    }
+    let Some(since) = exchange.caches.dismisses_since else { return Some(SortedSet::new()) };
+    let Some(withheld) = table.withheld_from(now, client_key(exchange)) else {
+        return Some(SortedSet::new());
+    };
+    let was_never_used = exchange.connection_times().is_some_and(|(age, idle)| idle >= age);
+    let insists = now < since + INSISTENCE && was_never_used;
+    (!insists && !is_dispensable(exchange)).then_some(withheld)
 }
 
 /// This broker cannot know of a new coordinator, so the client's next lookup should go elsewhere.

@@ -253,7 +253,7 @@ fn a_deposed_leader_without_metadata_refuses_writes_only_where_it_was_replaced()
 #[test]
 fn an_isolated_leader_refuses_a_consumer_only_after_its_last_record() {
     let it = &mut isolated_leader();
-    it.run_ms(7_000);
+    it.run_ms(11_000);
     let mut poll = |offset| {
         let mut response = it.call_version(0, 12, &fetch("moved", offset));
         let data = response.responses.remove(0).partitions.remove(0);
@@ -336,6 +336,10 @@ fn an_isolated_leader_refuses_a_waiting_write_and_then_names_no_leader() {
 fn a_refused_client_loses_only_an_unused_connection_and_ever_more_rarely() {
     let it = &mut isolated_leader();
     it.run_ms(7_000);
+    assert_eq!(write_to_first(it, "moved"), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let early = it.connect(0);
+    assert_eq!(named_leader(it, early, "moved"), None, "at first, no connection is too new");
+    it.run_ms(4_000);
     let (used, mut unused) = (it.connect(0), it.connect(0));
     let (mut opened_at, mut ages_ms) = (it.now(), Vec::new());
     while ages_ms.len() < 6 {
@@ -350,7 +354,7 @@ fn a_refused_client_loses_only_an_unused_connection_and_ever_more_rarely() {
     }
     // librdkafka's delays start at up to 150 ms, and double until they reach 10 s.
     let exceeds_delay = |(index, age): (usize, &u64)| *age >= (1_000 << index).min(10_000);
-    assert!(ages_ms[0] < 3_000 && ages_ms.iter().enumerate().all(exceeds_delay), "{ages_ms:?}");
+    assert!(ages_ms[0] < 7_000 && ages_ms.iter().enumerate().all(exceeds_delay), "{ages_ms:?}");
 }
 
 #[test]
