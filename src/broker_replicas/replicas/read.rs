@@ -115,11 +115,7 @@ impl Reader {
         };
         let (log, partition) = (&logs[token], &partitions[token]);
         if let Err(refusal) = validate(cx, (log, partition), (mode, part), fetched) {
-            match refusal {
-                Refusal::Error(code) => reject(fetched, code),
-                Refusal::DeadEnd if partition.is_leader() => *fetched = refusal_at_end(log),
-                Refusal::DeadEnd => *fetched = send_away(cx, mode, part),
-            }
+            refuse(cx, (log, partition), (mode, part), refusal, fetched);
             return Ok(());
         }
         if fetched.details.is_some() {
@@ -265,6 +261,21 @@ fn failed_read(mode: &FetchMode, error: ErrorCode) -> Fetched {
 /// pause, so it does not end the request's wait.
 fn lasting_refusal() -> Fetched {
     Fetched { readiness: Readiness::NONE, ..Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+}
+
+#[cold]
+fn refuse(
+    cx: &Context<'_>,
+    (log, partition): (&ManagedLog, &Partition),
+    (mode, part): (&FetchMode, &FetchPartition),
+    refusal: Refusal,
+    fetched: &mut Fetched,
+) {
+    match refusal {
+        Refusal::Error(code) => reject(fetched, code),
+        Refusal::DeadEnd if partition.is_leader() => *fetched = refusal_at_end(log),
+        Refusal::DeadEnd => *fetched = send_away(cx, mode, part),
+    }
 }
 
 /// A leader's result at a dead end. With its offsets, the home shard can send an empty one instead.

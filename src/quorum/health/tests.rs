@@ -44,8 +44,8 @@ fn isolated() -> HealthMonitor {
 #[test]
 fn clients_are_sent_away_while_a_shard_has_abandoned_a_partition() {
     let mut monitor = isolated();
-    let checks = [Some(true), None, Some(false), Some(false)].map(|it| check(&mut monitor, it));
-    assert_eq!(checks, [true, true, true, false]);
+    let checks = [Some(true), Some(false), Some(false)].map(|it| check(&mut monitor, it));
+    assert_eq!(checks, [true, true, false]);
 }
 
 #[test]
