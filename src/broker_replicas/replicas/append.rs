@@ -13,7 +13,7 @@ use shard_messages::{AppendPartition, Appended, PartitionKey};
 use super::acks::{Slot, Waiter};
 use super::delegation::{Delegator, Jobs, Verdict, Worker};
 use super::guards::{VerificationGuard, Writer};
-use super::partition::{Drain, Partition};
+use super::partition::Partition;
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
@@ -420,7 +420,7 @@ fn refusal(
     part: &AppendPartition,
 ) -> Option<Appended> {
     let is_abandoned = partition.watch.abandoned_until.is_some_and(|it| now.mono < it);
-    if is_abandoned || partition.drain == Drain::Refusing {
+    if is_abandoned || partition.is_draining {
         return Some(Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None));
     }
     (part.needs_all && partition.is_under_min_isr(log)).then(|| not_enough_replicas(partition, log))

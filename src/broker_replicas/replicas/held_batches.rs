@@ -1,5 +1,5 @@
-//! The batches that wait until this shard has applied a change of metadata: the addition of their
-//! replica, or its election after a drain (decision 0101).
+//! The batches for partitions that this broker leads in the latest image, which the shard has not
+//! applied yet. It may have many changes queued, or wait for a drain (decision 0101).
 
 use base::SortedMap;
 use shard_messages::PartitionKey;

@@ -40,7 +40,6 @@ use super::isr::IsrChanges;
 use super::log_reports;
 use super::lookups::Lookups;
 use super::operations::{Operations, Slice, delete_records, must_wait};
-use super::partition::Drain;
 use super::partitions::Partitions;
 use super::produce_purgatory::ProducePurgatory;
 use super::read::{Reader, needs_no_files};
@@ -731,7 +730,7 @@ impl ReplicaManager {
         search_error: ErrorCode,
     ) {
         self.feed.resign(token);
-        self.partitions[token].drain = Drain::None;
+        self.partitions[token].is_draining = false;
         self.fail_writes(cx, token, write_error);
         self.reject_queued(cx, token);
         self.abandon_reads(cx, token, search_error);
@@ -805,7 +804,7 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key) else { return };
         self.on_log_changed(token, LogChange::Any);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
-        partition.drain = Drain::None;
+        partition.is_draining = false;
         partition.update(cx, log, state);
         self.tier_feed.wake(log);
         if !partition.is_leader() {

@@ -30,7 +30,8 @@ pub(super) struct Partition {
     /// As a follower: whether its fetches name no epoch, because the current leader's are wrong.
     skips_epoch_checks: bool,
     pub(super) weak: WeakFlags,
-    pub(super) drain: Drain,
+    /// Whether it still leads, but sends new batches to its successor.
+    pub(super) is_draining: bool,
     /// Whether it has been in the ISR of a leader since this process registered.
     has_been_in_sync: bool,
     /// Whether an internal topic's ISR has been too small since this replica was last in it.
@@ -57,17 +58,6 @@ pub(super) struct Partition {
 }
 
 const _: () = assert!(size_of::<(Token, Partition)>() == 256, "no two share a cache line");
-
-/// How a planned change of leader affects the Produce requests of one replica.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Drain {
-    #[default]
-    None,
-    /// It still leads, but sends new batches to its successor.
-    Refusing,
-    /// It is about to lead, and keeps the batches that arrive until then.
-    Holding,
-}
 
 /// What a health check leaves for the next one, and for the writes until then.
 #[derive(Clone, Copy, Debug, Default)]
@@ -111,7 +101,7 @@ impl Default for Partition {
             skips_epoch_checks: false,
             acks: Acks::default(),
             weak: WeakFlags::default(),
-            drain: Drain::None,
+            is_draining: false,
             watch: Watch::default(),
             producer_limit: ProducerLimit::default(),
             validation_cost: ValidationCost::default(),

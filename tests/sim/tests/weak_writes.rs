@@ -340,7 +340,7 @@ fn an_isolated_leader_refuses_writes_after_a_session_and_counts_what_it_truncate
     writer.run(it, 11_000);
     let write = it.begin_write_to(SICK, "weak", 1, RECORD);
     assert_eq!(error_of(it, write), ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    assert!(it.receive(uncommitted).is_none());
+    assert_eq!(error_of(it, uncommitted), ErrorCode::NOT_LEADER_OR_FOLLOWER);
     it.wait_until("it is back", |it| it.partition("weak", 0).isr.len() == 3);
     let (lost, _) = writer.finish(it);
     assert!((150..=200).contains(&lost), "{lost} records, of which 20 were sent in each second");

@@ -7,19 +7,13 @@ use shard_messages::PartitionKey;
 use super::ReplicaManager;
 use crate::context::Context;
 use crate::replicas::append::ClientBatch;
-use crate::replicas::partition::Drain;
 
 impl ReplicaManager {
     /// Starts a drain. [`Self::update_partition`] or [`Self::delete_partition`] must end it.
     pub fn begin_drain(&mut self, cx: &mut Context<'_>, key: PartitionKey, role: DrainRole) {
-        let Some(token) = self.logs().find(key) else { return };
-        match role {
-            DrainRole::Leader => {
-                self.partitions[token].drain = Drain::Refusing;
-                self.reject_queued(cx, token);
-            }
-            DrainRole::Successor => self.partitions[token].drain = Drain::Holding,
-            DrainRole::Follower => {}
+        if let (DrainRole::Leader, Some(token)) = (role, self.logs().find(key)) {
+            self.partitions[token].is_draining = true;
+            self.reject_queued(cx, token);
         }
     }
 
@@ -37,15 +31,18 @@ impl ReplicaManager {
         batch: ClientBatch,
         error: ErrorCode,
     ) {
-        match self.logs().find(batch.part.key) {
-            Some(token) if self.partitions[token].drain == Drain::Holding => self.held.hold(batch),
-            None if self.held.is_metadata_behind => self.held.hold(batch),
-            _ => self.produces.reject(cx, batch.slot, error),
+        let PartitionKey { topic, partition } = batch.part.key;
+        let latest = cx.image.and_then(|image| image.partition(topic, partition));
+        let will_lead = self.held.is_metadata_behind
+            && error == ErrorCode::NOT_LEADER_OR_FOLLOWER
+            && latest.is_some_and(|it| it.leader == cx.setup.node);
+        match will_lead {
+            true => self.held.hold(batch),
+            false => self.produces.reject(cx, batch.slot, error),
         }
     }
 
-    /// While changes of metadata are queued or postponed, a batch for an unknown replica waits for
-    /// its addition. Afterwards, nothing can add it.
+    /// Batches are held only while changes of metadata are queued or postponed.
     pub fn set_metadata_behind(&mut self, cx: &mut Context<'_>, is_behind: bool) {
         if std::mem::replace(&mut self.held.is_metadata_behind, is_behind) && !is_behind {
             for batch in self.held.take_all() {
