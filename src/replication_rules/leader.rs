@@ -17,7 +17,7 @@ use crate::stopwatch::{Position, Reading, Stopwatch};
 /// Sent by a follower that reports no broker epoch. Matches any epoch.
 const NO_BROKER_EPOCH: i64 = -1;
 
-/// How long after its last Fetch DeleteRecords still waits for a follower outside the ISR.
+/// How long after its last Fetch a follower outside the ISR still counts as fetching.
 const FETCH_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a follower may join the ISR: its broker is neither fenced nor in controlled shutdown,
@@ -102,6 +102,10 @@ struct Follower {
 }
 
 impl Follower {
+    fn has_recent_fetch(&self, now: Instant) -> bool {
+        self.end >= Offset(0) && now.since(self.fetched_at) < FETCH_SILENCE_MAX
+    }
+
     fn new(now: Instant, node: NodeId, is_in_isr: bool) -> Self {
         Self {
             node,
@@ -475,16 +479,21 @@ impl Leader {
         leader_start: Offset,
         is_alive: impl Fn(NodeId) -> bool,
     ) -> Offset {
-        let is_fetching =
-            |it: &Follower| it.end >= Offset(0) && now.since(it.fetched_at) < FETCH_SILENCE_MAX;
+        let is_fetching = |it: &Follower| it.has_recent_fetch(now);
         let alive = self.followers.iter().filter(|(node, follower)| {
             is_alive(**node) && (self.is_in_maximal_isr(**node) || is_fetching(follower))
         });
         alive.map(|(_, follower)| follower.log_start).fold(leader_start, Offset::min)
     }
 
+    /// Whether the follower has fetched within the last few seconds.
+    pub fn has_recent_fetch(&self, now: Instant, node: NodeId) -> bool {
+        self.followers.get(&node).is_some_and(|it| it.has_recent_fetch(now))
+    }
+
     /// Proposes to add `node` to the ISR if it has caught up. Call this only for a Fetch that has
-    /// just arrived from that follower: a stored position says nothing about whether it is alive.
+    /// just arrived from that follower, or when its broker is unfenced after a recent one. A stored
+    /// position alone says nothing about whether it is alive.
     #[inline(always)]
     pub fn propose_expansion(
         &mut self,

@@ -1,7 +1,7 @@
 //! The leader's side of replication: follower progress and the ISR changes that follow from it
 //! (`Partition.updateFollowerFetchState`).
 
-use base::{Instant, SortedMap};
+use base::{Instant, NodeId, SortedMap};
 use replication_rules::{FollowerFetch, IsrChange, Leader};
 use shard_messages::{FetchPartition, Follower, PartitionKey};
 
@@ -35,12 +35,24 @@ impl IsrChanges {
         let sent = part.next_send_offset.min(end);
         let fetch = FollowerFetch { node, broker_epoch, offset, sent, log_start };
         let has_regressed = leader.record_fetch(now, fetch, end).ok()?;
-        let is_eligible = |node, epoch| may_join_isr(cx, log, node, epoch);
+        self.expand(cx, log, leader, node);
+        Some(has_regressed)
+    }
+
+    /// Adds a follower to the ISR, if it has caught up and is eligible.
+    #[inline(always)]
+    pub(super) fn expand(
+        &mut self,
+        cx: &Context<'_>,
+        log: &ManagedLog,
+        leader: &mut Leader,
+        node: NodeId,
+    ) {
+        let (now, is_eligible) = (cx.now.mono, |node, epoch| may_join_isr(cx, log, node, epoch));
         if let Some(change) = leader.propose_expansion(now, node, log.high_watermark(), is_eligible)
         {
             self.add(log, leader, change);
         }
-        Some(has_regressed)
     }
 
     /// Removes lagging followers from the ISR, or repeats a change whose outcome is unknown.

@@ -14,7 +14,7 @@ mod wake_ups;
 
 use std::sync::Arc;
 
-use base::{Instant, Offset, Random, Token, TopicId, Uuid};
+use base::{Instant, NodeId, Offset, Random, SortedSet, Token, TopicId, Uuid};
 use commitlog::Checkpoints;
 use io_api::FileOutcome;
 use protocol::ErrorCode;
@@ -84,6 +84,8 @@ pub struct ReplicaManager {
     isr_changes: IsrChanges,
     /// Where the running check for lagging followers continues among the partitions.
     lag_scan: Option<usize>,
+    /// The brokers that this check also adds to ISRs, because they have just been unfenced.
+    unfenced: SortedSet<NodeId>,
     followers: Followers,
     feed: CoordinatorFeed,
     share_feed: ShareFeed,
@@ -116,6 +118,7 @@ impl ReplicaManager {
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
             lag_scan: None,
+            unfenced: SortedSet::new(),
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
             share_feed: ShareFeed::default(),

@@ -6,7 +6,7 @@ use broker_replicas::logs::{NewLog, StoredLog};
 use broker_replicas::throttle::Side;
 use broker_services::cluster::{AssignedReplica, DeletionTracker, DynamicConfig, ReplicaChange};
 use broker_services::tiering::report_unserved_topics;
-use metadata::Image;
+use metadata::{Change, Image};
 use replication_rules::DrainRole;
 use shard_messages::{PartitionKey, Published, Request};
 
@@ -72,6 +72,14 @@ impl Router {
         self.handlers.on_delta(cx, old, &view.image);
         if DynamicConfig::differs(cx.setup.node, old, &view.image) {
             self.reload_config(cx, &view.image);
+        }
+        for change in view.image.brokers().changes_since(old.brokers()) {
+            if let Change::Changed { old, new, .. } = change
+                && old.fenced
+                && !new.fenced
+            {
+                self.replicas.on_unfenced(new.id);
+            }
         }
         self.publisher.wake();
         self.apply_changes(cx);

@@ -100,6 +100,25 @@ fn a_write_to_a_recreated_topic_waits_until_the_old_log_is_gone() {
 }
 
 #[test]
+fn a_follower_that_has_caught_up_while_fenced_joins_when_it_is_unfenced() {
+    for slow_ms in [700, 800, 900] {
+        let mut cluster = Cluster::with_brokers(2, &[]);
+        cluster.create_topic("quick", &[0, 1], &[]);
+        cluster.create_topic("slow", &[1], &[]);
+        cluster.write("slow", ("key", None));
+        cluster.kill(1);
+        cluster.wait_until("it has left", |it| it.partition("quick", 0).isr.len() == 1);
+        cluster.run_ms(15_000);
+        let slow = DirectoryFault::SlowReads(Delay::us(slow_ms * 1_000, 0));
+        cluster.world().set_directory_fault(1, Path::new("/data/slow-0"), Some(slow));
+        cluster.start(1);
+        cluster.wait_until("it is unfenced", |it| it.image().alive_brokers().count() == 2);
+        let ms = cluster.wait_until("it has joined", |it| it.partition("quick", 0).isr.len() == 2);
+        assert!(ms <= 20, "it has waited {ms} ms for its next Fetch");
+    }
+}
+
+#[test]
 fn topics_change_during_recoveries_and_restarts() {
     for seed in 0..SEEDS {
         if let Err(violation) = run(Options { seed, ..Options::default() }).outcome {

@@ -22,13 +22,29 @@ impl ReplicaManager {
         self.continue_lag_scan(cx, self.lag_scan.unwrap_or(0));
     }
 
+    /// A follower that has caught up while it was fenced joins now, instead of with its next Fetch.
+    pub fn on_unfenced(&mut self, broker: NodeId) {
+        self.unfenced.insert(broker);
+        self.lag_scan = Some(0);
+    }
+
     #[inline(never)]
     pub(super) fn continue_lag_scan(&mut self, cx: &mut Context<'_>, from: usize) {
         let end = from + LAG_CHECKS_PER_TURN.count(cx.setup.tuning);
         self.lag_scan = (end < self.partitions.slots()).then_some(end);
         let led = self.partitions.slice(from..end).filter(|(_, it)| it.followers().is_some());
         for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
+            let log = &self.storage.logs()[token];
+            for &node in self.unfenced.iter().filter(|_| log.is_open()) {
+                let leader = self.partitions[token].followers_mut();
+                if let Some(leader) = leader.filter(|it| it.has_recent_fetch(cx.now.mono, node)) {
+                    self.isr_changes.expand(cx, log, leader, node);
+                }
+            }
             self.check_followers(cx, token);
+        }
+        if self.lag_scan.is_none() {
+            self.unfenced.clear();
         }
     }
 
