@@ -34,7 +34,7 @@ enum Promise {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Kind {
     pub(super) name: &'static str,
-    pub(super) library: Library,
+    pub(super) program: Library,
     producer: &'static [&'static str],
     consumer: &'static [&'static str],
     promise: Promise,
@@ -46,10 +46,10 @@ pub(super) struct Kind {
     blind_ms: u64,
 }
 
-const fn kind(name: &'static str, library: Library, promise: Promise) -> Kind {
+const fn kind(name: &'static str, program: Library, promise: Promise) -> Kind {
     Kind {
         name,
-        library,
+        program,
         producer: &[],
         consumer: &[],
         promise,
@@ -126,7 +126,7 @@ impl Client {
     /// Starts both programs, with their output in the directory `logs`.
     pub(super) fn start(kind: Kind, brokers: &str, topic: String, logs: &Path) -> Client {
         let start = |role: &str, settings: &[&str]| {
-            let mut command = kind.library.command();
+            let mut command = kind.program.command();
             command.arg(format!("client.id={}", client_id(kind, role))).args(settings);
             command.args([role, brokers, &topic]).env("BURST", kind.burst.to_string());
             Process::spawn(command, &log(logs, kind, role), logs).expect("a process")

@@ -36,7 +36,7 @@ const SHORT_CLIENTS: usize = 3;
 /// Fails if Corelane is worse than Kafka in a fixed scene or in one of these seeds. `CORELANE_CASE`
 /// replaces them with its own scenes, which semicolons separate.
 pub(crate) fn compare_with_kafka(seeds: Range<u64>, log: fn(&str)) {
-    KINDS.iter().for_each(|it| it.library.build());
+    KINDS.iter().for_each(|it| it.program.build());
     let named = |origin: &str, text: &str| (origin.to_owned(), Scene::parse(text));
     let drawn = |seed| Scene::draw(seed).into_iter().map(move |it| (format!("seed {seed}"), it));
     let scenes: Vec<_> = match env::var("CORELANE_CASE") {
