@@ -1,11 +1,9 @@
 //! Names of topics, and the topics that the broker itself keeps something in.
 
-pub use metadata::is_internal_topic as is_internal;
+pub use metadata::{OFFSETS_TOPIC, is_internal_topic as is_internal};
 
 /// The topic name in the metadata log's directory name. The broker does not host it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Committed offsets and groups.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Transactions.
 pub const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
 /// Share groups.

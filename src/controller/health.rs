@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, SortedMap, SortedSet, millis};
 use metadata::{
-    Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, ResourceType, VersionedRecord, WeakAcks,
+    Cause, Configs, DEMOTIONS_RESOURCE, Demotion, Image, OFFSETS_TOPIC, ResourceType,
+    VersionedRecord, WeakAcks,
 };
 use protocol::health::{DecidedOffset, DemotionMode, HealthReport, STALL_TIMEOUT};
 use protocol::replica_logs::PartitionId;
@@ -45,6 +46,10 @@ const ENFORCEMENT_INTERVAL: Duration = Duration::from_millis(500);
 const UNFENCING_GRACE: Duration = Duration::from_millis(1_500);
 /// Probes back off, so they notice the end of a general block at times that differ by this much.
 const PROBE_RECOVERY_TIME: Duration = STALL_TIMEOUT.saturating_mul(3);
+
+/// For how long a silent or slow broker keeps its group coordinators. Every move makes kafka-go's
+/// consumers read records again, which only a lasting fault justifies.
+const COORDINATOR_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The dynamic configs of the cluster and of this node.
 type Overrides = [Option<Arc<Configs>>; 2];
@@ -200,14 +205,21 @@ impl BrokerHealth {
         stored_lists::changes(image, DEMOTIONS_RESOURCE, &list)
     }
 
-    /// Whether a demotion can take a partition from its leader without losing a record that Kafka
-    /// would keep (decision 0106).
+    /// Whether a demotion can take a partition from its leader without a harm that Kafka would
+    /// avoid (decision 0106).
     fn may_move(&self, now: Instant, image: &Image, leader: NodeId, id: PartitionId) -> bool {
         let is_drained =
             || self.evidence.fresh(now, leader).is_some_and(|it| it.drained.contains(&id));
+        let keeps_coordinator = || {
+            image.topic_id(OFFSETS_TOPIC) == Some(id.0)
+                && image
+                    .demotion(leader)
+                    .is_some_and(|it| matches!(it.cause, Cause::Silent | Cause::Slow))
+                && self.verdicts.demoted_for(now, leader) < COORDINATOR_PATIENCE
+        };
         match image.weak_acks(id.0, leader) {
-            None => true,
-            Some(_) if self.gone.contains(&leader) => true,
+            _ if self.gone.contains(&leader) => true,
+            None => !keeps_coordinator(),
             Some(WeakAcks::One) => is_drained(),
             Some(WeakAcks::Zero) => false,
         }

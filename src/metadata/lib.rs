@@ -56,5 +56,6 @@ pub use topic::{
     Partition, RESERVED_DIRECTORIES, Topic, ids_of, nodes_of,
 };
 pub use topic_name::{
-    METADATA_TOPIC, TOPIC_NAME_LENGTH_MAX, is_internal_topic, is_system_topic, topic_name_error,
+    METADATA_TOPIC, OFFSETS_TOPIC, TOPIC_NAME_LENGTH_MAX, is_internal_topic, is_system_topic,
+    topic_name_error,
 };

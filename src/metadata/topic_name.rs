@@ -2,6 +2,8 @@
 
 /// The reserved name of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
+/// Committed offsets and groups.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(crate) const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// The most characters of a name, so that `name-partition` and a suffix fit a file name.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
@@ -9,7 +11,7 @@ pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 /// Whether coordinators keep their state in this topic.
 #[inline]
 pub fn is_internal_topic(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+    matches!(name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
 }
 
 /// Whether the brokers create this topic for themselves: the coordinators' or tiered storage's.

@@ -3,7 +3,7 @@
 //! Clients treat unexpected error codes as fatal, so the codes and their precedence are Kafka's.
 
 use base::ProducerEpoch;
-use metadata::Image;
+use metadata::{Image, OFFSETS_TOPIC};
 use protocol::ErrorCode;
 
 use crate::message::{
@@ -14,8 +14,6 @@ use crate::transaction::{CLIENT_EPOCH_MAX, Transaction};
 
 /// A record key holds the id with a 16-bit length.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Errors that depend on the stored state and that clients do not retry.
 const STATE_ERRORS: [ErrorCode; 4] = [

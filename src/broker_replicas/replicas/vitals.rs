@@ -12,6 +12,7 @@ use super::partitions::Partitions;
 use super::weak_writes::listed_acks;
 use crate::context::Context;
 use crate::logs::{LogSet, ManagedLog};
+use crate::topics::OFFSETS_TOPIC;
 
 /// A check visits this many replicas, and the next one continues after them.
 const REPLICAS_PER_CHECK: usize = 1_024;
@@ -148,8 +149,10 @@ fn time_followers(
     }
     let id = (key.topic, key.partition);
     let is_deposed = check.deposition.as_ref().is_some_and(|it| !it.retained.contains(&id));
-    // The controller leaves a topic with weak writes here until it fences this broker.
-    let lost = lost.filter(|_| check.may_be_fenced || listed_acks(cx, key.topic).is_none());
+    // The controller leaves these here until it fences this broker.
+    let stays =
+        || listed_acks(cx, key.topic).is_some() || cx.topic_name(key.topic) == Some(OFFSETS_TOPIC);
+    let lost = lost.filter(|_| check.may_be_fenced || !stays());
     let is_abandoned = is_deposed
         || lost.is_some_and(|lost| {
             let isr = leader.isr();

@@ -6,8 +6,8 @@
 //! | are fewer | It stays, and hands over unless it could not follow. |
 //! | are none | Nothing changes. |
 //!
-//! A broker that clients may be unable to reach only hands over. A leader whose move could lose
-//! records stays, and so remains in the ISR.
+//! A broker that clients may be unable to reach only hands over. A leader whose move would harm
+//! clients stays, and so remains in the ISR.
 
 use base::{NodeId, SortedMap};
 use metadata::{Cause, Image, Partition, Rank};

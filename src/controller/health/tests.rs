@@ -22,14 +22,18 @@ struct World {
 impl World {
     /// Brokers from 1 on, and a topic whose partitions have these replicas, all in sync.
     fn new(brokers: i32, min_isr: u8, partitions: &[&[i32]]) -> Self {
+        Self::with_topic("t", brokers, min_isr, partitions)
+    }
+
+    fn with_topic(name: &str, brokers: i32, min_isr: u8, partitions: &[&[i32]]) -> Self {
         let image = image_with_brokers(&Vec::from_iter((1..=brokers).map(|id| (id, None, false))));
         let (now, params) = (Instant::ZERO, params());
         let health = BrokerHealth::new(now, &params, &image, image.provenance().last_epoch);
         let mut world = Self { now, params, image, health };
-        world.apply(TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() });
+        world.apply(TopicRecord { name: name.into(), topic_id: TOPIC, ..Default::default() });
         world.apply(ConfigRecord {
             resource_type: ResourceType::Topic.code(),
-            resource_name: "t".into(),
+            resource_name: name.into(),
             name: "min.insync.replicas".into(),
             value: Some(min_isr.to_string().into()),
             ..Default::default()
@@ -239,6 +243,18 @@ fn a_follower_is_slow_only_by_comparison_with_its_past_and_its_peers_at_the_same
         world.time_third(30, later);
         let expected = Vec::from_iter(is_demoted.map(|it| (3, Cause::Slow, it)));
         assert_eq!(world.verdicts(), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_group_coordinator_leaves_a_slow_broker_only_if_the_fault_lasts() {
+    let cases = [("t", 30, 1), (OFFSETS_TOPIC, 30, 3), (OFFSETS_TOPIC, 90, 1)];
+    for (topic, seconds, leader) in cases {
+        let mut world = World::with_topic(topic, 3, 2, &[&[3, 1, 2]]);
+        world.time_third(30, ([2, 2], 2, 100));
+        world.time_third(seconds, ([300, 300], 2, 100));
+        assert_eq!(world.verdicts(), [(3, Cause::Slow, true)]);
+        assert_eq!(world.state(0).0, leader, "{topic} after {seconds} s");
     }
 }
 

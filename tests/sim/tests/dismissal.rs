@@ -438,6 +438,27 @@ fn commits_resume_when_a_coordinator_cannot_reach_the_others() {
 }
 
 #[test]
+fn an_isolated_group_coordinator_stays_until_its_broker_is_fenced() {
+    let it = &mut cluster();
+    for topic in [OFFSETS, TRANSACTIONS] {
+        it.create_topic(topic, &[0, 1, 2], &[]);
+    }
+    commit(it);
+    isolate(it);
+    it.run_ms(2_000);
+    let connection = it.connect(0);
+    let pending = it.send(connection, 8, &offset_commit());
+    let response = it.receive(pending).expect("the connection stays open");
+    let error = response.topics[0].partitions[0].error_code;
+    assert_eq!(error, ErrorCode::COORDINATOR_NOT_AVAILABLE, "it times out, as in Kafka");
+    assert_eq!([OFFSETS, TRANSACTIONS].map(|topic| it.leader(topic, 0) == 0), [true, false]);
+    let start = it.now();
+    it.wait_until("the coordinator moves", |it| it.leader(OFFSETS, 0) != 0);
+    assert!(it.ms_since(start) < 3_500, "{} ms", it.ms_since(start));
+    commit(it);
+}
+
+#[test]
 fn a_blocked_shard_keeps_its_clients_if_the_controller_only_reports() {
     let mut it = cluster();
     it.alter(Entity::AllBrokers, &[("corelane.demotion.mode", "report")]);

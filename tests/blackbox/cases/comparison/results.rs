@@ -23,8 +23,10 @@ impl Harm {
     pub(super) fn limit(kafka: &[Harm], margin: Harm) -> Harm {
         let mut limit = Harm::default();
         for run in kafka {
-            // A record that fails is better than one that is acknowledged and lost.
-            let run = Harm { errors: run.errors + run.lost, ..*run };
+            // A record that fails is better than one that is acknowledged and lost, and one that is
+            // read twice is better than one that is never read.
+            let run =
+                Harm { errors: run.errors + run.lost, reread: run.reread + run.unread, ..*run };
             let allowed = run.values().into_iter().zip(margin.values());
             for ((_, limit), (value, margin)) in limit.figures().into_iter().zip(allowed) {
                 *limit = (value + value / 2 + margin).max(*limit);
@@ -111,14 +113,15 @@ mod tests {
 
     #[test]
     fn a_figure_may_exceed_the_worst_run_of_kafka_by_half_and_the_margin() {
-        let kafka = References::parse("a | b | lost=10 wait_ms=100\na | b | wait_ms=200\nc | b |");
+        let kafka = "a | b | lost=10 wait_ms=100\na | b | wait_ms=200 unread=4\nc | b |";
+        let kafka = References::parse(kafka);
         let check = |scene: &str, harm: &str, expected: &[&str]| {
             let margin = Harm { wait_ms: 50, ..Harm::default() };
             let harm = Harm::parse(harm).unwrap();
             assert_eq!(Harm::parse(&harm.to_string()), Some(harm));
             assert_eq!(harm.excesses(Harm::limit(kafka.of(&scene, "b"), margin)), expected);
         };
-        check("a", "lost=15 errors=15 wait_ms=350", &[]);
+        check("a", "lost=15 errors=15 reread=6 wait_ms=350", &[]);
         check("a", "wait_ms=351", &["wait_ms=351 exceeds 350"]);
         check("c", "lost=1", &["lost=1 exceeds 0"]);
     }
