@@ -19,6 +19,8 @@ pub(super) const END: &str = "end";
 const RATE_PERIOD_MS: u64 = 3_000;
 /// The mean time between two records for one partition.
 const PARTITION_INTERVAL_MS: u64 = 30;
+/// What a consumer reads in the 5 s between two commits.
+const UNCOMMITTED_RECORDS_MAX: u64 = 500;
 /// Broker 2 is in this rack.
 const RACK: &str = "client.rack=rack-2";
 
@@ -90,7 +92,9 @@ impl Kind {
     /// The most that this client may suffer, given these runs on Kafka.
     pub(super) fn limit(&self, kafka: &[Harm]) -> Harm {
         let has_moved = kafka.iter().any(|it| it.lost > 0);
-        Harm::limit(kafka, self.margin(if has_moved { self.blind_ms } else { 0 }))
+        let reread = if kafka.iter().any(|it| it.reread > 0) { UNCOMMITTED_RECORDS_MAX } else { 0 };
+        let margin = self.margin(if has_moved { self.blind_ms } else { 0 });
+        Harm::limit(kafka, Harm { reread, ..margin })
     }
 
     /// The differences that the timing of an event can cause on either server.

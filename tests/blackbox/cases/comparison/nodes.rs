@@ -76,9 +76,7 @@ impl Nodes {
     /// Stops a node gracefully, without keeping other events waiting.
     pub(super) fn stop(&self, id: i32) {
         self.with(id, |it| it.signal("TERM"));
-        // A proxy that accepts connections and closes them makes franz-go fail its records.
-        let address = self.with(id, |it| it.address());
-        await_that(&format!("node {id} stops listening"), || TcpStream::connect(&address).is_err());
+        self.await_closed_port(id);
         self.proxies[&id].close_port();
         await_that(&format!("node {id} exits"), || self.with(id, Broker::has_exited));
         self.kill(id);
@@ -88,6 +86,14 @@ impl Nodes {
         // Corelane fences a broker as soon as its port refuses connections.
         self.proxies[&id].close_port();
         self.with(id, Broker::kill);
+        // The socket outlives the process for a moment, and would pass for that of the next one.
+        self.await_closed_port(id);
+    }
+
+    /// A proxy that accepts connections and closes them makes franz-go fail its records.
+    fn await_closed_port(&self, id: i32) {
+        let address = self.with(id, |it| it.address());
+        await_that(&format!("node {id} stops listening"), || TcpStream::connect(&address).is_err());
     }
 
     /// Starts a node and waits until it listens. At first it gets only a tenth of the time.
