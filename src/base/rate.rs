@@ -12,8 +12,8 @@ pub enum Burst {
     Saved(Duration),
     /// Allows `rate * max(ahead, age)` in a busy period, as Kafka's `Rate` does in its window.
     ///
-    /// A busy period ends when usage is one sample behind the rate. Until then nothing is
-    /// forgotten, so a client at its quota gets a steady rate instead of one burst per window.
+    /// A busy period ends when usage is one sample behind the rate. Until then no usage
+    /// expires, so a client at its quota gets a steady rate instead of one burst per window.
     Window {
         /// The length of a sample.
         sample: Duration,
@@ -91,10 +91,13 @@ impl RateMeter {
         self.rate.map_or(f64::NEG_INFINITY, |rate| -self.balance_at(now) / rate)
     }
 
-    /// Forgets the debt beyond this delay. Where delays are capped, it would grow forever.
-    pub fn cap_delay(&mut self, delay: Duration) {
-        let time = self.ahead_until.since(self.updated_at) + delay;
-        self.balance = self.balance.max(-self.rate.unwrap_or(0.0) * time.as_secs_f64());
+    /// If more than `kept` is unpaid at this time, starts over as if only that much had been used.
+    pub fn forgive(&mut self, at: Instant, kept: f64) {
+        if -self.balance_at(at) > kept {
+            self.updated_at = self.updated_at.max(at);
+            self.fill();
+            self.balance -= kept;
+        }
     }
 
     /// Shards read the clock at the start of their turns, so `now` can be in the meter's past.

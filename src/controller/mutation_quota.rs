@@ -5,12 +5,10 @@ use base::{Burst, Duration, Instant, RateMeter, SortedMap};
 use config::SimpleSettings;
 use metadata::Image;
 use protocol::{ApiKey, ErrorCode, RequestFrame, Str};
-use quota::{Entity, Rules};
+use quota::{Entity, MUTATION_RATE, Rules};
 
 use crate::ApiError;
 
-/// The name of the quota, in partitions a second.
-pub(crate) const MUTATION_RATE: &str = "controller_mutation_rate";
 /// Beyond this, the least recently used bucket with the least debt is evicted. Its client gets a
 /// full one.
 const BUCKETS_MAX: usize = 1 << 10;
@@ -93,7 +91,8 @@ impl MutationQuotas {
         if now.since(bucket.taken_at) > UNUSED_MAX {
             *bucket = full;
         }
-        bucket.tokens.set_rate(now, Some(rate));
+        // As in Kafka, a new rate applies since the last use, so raising it pays the debt at once.
+        bucket.tokens.set_rate(bucket.taken_at, Some(rate));
         bucket
     }
 }
@@ -213,6 +212,17 @@ mod tests {
             // Other users have no quota.
             assert!(quotas.quota_for(now, &image, "bob", &frame).limit.is_none());
         }
+    }
+
+    #[test]
+    fn a_raised_rate_applies_since_the_last_use() {
+        let (mut quotas, frame) = (quotas(), frame(&CreateTopicsRequest::default(), "app", 7));
+        let admitted = [(0, 0.01), (60, 0.01), (61, 10.0)].map(|(second, rate)| {
+            let now = Instant::ZERO + Duration::from_secs(second);
+            let image = image_with(&[(Some("alice"), None, rate)]);
+            quotas.quota_for(now, &image, "alice", &frame).take(500).is_ok()
+        });
+        assert_eq!(admitted, [true, false, true]);
     }
 
     #[test]

@@ -12,7 +12,6 @@ use protocol::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, ClientQuotaRecord, ErrorCode, Str,
 };
 
-use crate::mutation_quota::MUTATION_RATE;
 use crate::outcome::{code_and_message, v0};
 use crate::params::RECORDS_PER_REQUEST_MAX;
 use crate::{ApiError, Proposal};
@@ -33,7 +32,7 @@ const CLIENT_QUOTAS: &[(&str, ValueType)] = &[
     ("producer_byte_rate", ValueType::Long),
     ("consumer_byte_rate", ValueType::Long),
     ("request_percentage", ValueType::Double),
-    (MUTATION_RATE, ValueType::Double),
+    (quota::MUTATION_RATE, ValueType::Double),
 ];
 const IP_QUOTAS: &[(&str, ValueType)] = &[("connection_creation_rate", ValueType::Int)];
 /// The tolerance for integer quotas, which arrive as doubles.

@@ -86,7 +86,6 @@ impl Usage {
         if let Some(rate) = limit.rate {
             self.meter.record(now, window, rate.into(), 1.0);
             self.ready_at = now + self.meter.delay(now).min(window.sample);
-            self.meter.cap_excess(window);
         }
     }
 

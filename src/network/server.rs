@@ -7,6 +7,7 @@ mod brokers;
 mod clients;
 mod dismissal;
 mod open_ended;
+mod quota_changes;
 mod reporting;
 #[cfg(test)]
 mod tests;

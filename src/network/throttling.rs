@@ -3,10 +3,10 @@
 use base::{Duration, Instant, Random};
 use io_api::Part;
 use protocol::{ApiKey, Str};
-use quota::{ClientQuotas, Kind};
+use quota::{ClientQuotas, Kind, MUTATION_RATE};
 
 use crate::class::Class;
-use crate::context::RequestContext;
+use crate::context::{Client, RequestContext};
 
 /// Estimates of work, in nanoseconds. Only their ratios matter: see [`quota::CoreTime`].
 const REQUEST_NANOS: u64 = 10_000;
@@ -45,7 +45,7 @@ pub(crate) struct Mute {
 
 impl Mute {
     pub(crate) fn quota_name(self) -> &'static str {
-        self.quota.map_or("controller_mutation_rate", Kind::name)
+        self.quota.map_or(MUTATION_RATE, Kind::name)
     }
 
     /// Its end, or when the flight recorder is to learn that it still lasts.
@@ -161,8 +161,13 @@ impl Metering {
 }
 
 fn client(request: &RequestContext) -> (&Str, &Str) {
+    names(&request.client)
+}
+
+/// The user and client id, which select a quota.
+pub(crate) fn names(client: &Client) -> (&Str, &Str) {
     static NO_CLIENT_ID: Str = protocol::static_str("");
-    (&request.client.principal.name, request.client.id.as_ref().unwrap_or(&NO_CLIENT_ID))
+    (&client.principal.name, client.id.as_ref().unwrap_or(&NO_CLIENT_ID))
 }
 
 fn estimate(api: ApiKey, request_bytes: usize, response_bytes: usize) -> Duration {

@@ -26,6 +26,9 @@ const UNCOUNTED_ENTITIES_MAX: usize = 256;
 const TABLES: usize = 16;
 const METERS_PER_TABLE_MAX: usize = 1 << 11;
 
+/// The key of the quota on created and deleted partitions per second (KIP-599).
+pub const MUTATION_RATE: &str = "controller_mutation_rate";
+
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
@@ -70,6 +73,8 @@ pub struct ClientQuotas {
     window: Window,
     /// By [`Kind`].
     rules: [Rules; 3],
+    /// The controller enforces these, but a broker mutes the clients whose requests it forwards.
+    mutations: Rules,
     node: NodeUsage,
     time: CoreTime,
     /// The entities that were within their quota at the last check, and their usage since.
@@ -83,6 +88,7 @@ impl ClientQuotas {
         Self {
             window,
             rules: [Kind::Produce, Kind::Fetch, Kind::Request].map(Kind::name).map(Rules::new),
+            mutations: Rules::new(MUTATION_RATE),
             time: CoreTime::new(Arc::clone(&node.time)),
             node,
             uncounted: SortedMap::new(),
@@ -90,10 +96,16 @@ impl ClientQuotas {
         }
     }
 
+    /// Whether it has the quotas of this image.
+    pub fn is_current(&self, quotas: &QuotaTable) -> bool {
+        self.mutations.is_current(quotas)
+    }
+
     /// Takes the quotas of an image.
     pub fn update(&mut self, quotas: &QuotaTable) {
         let had_quotas = !self.is_empty();
         Rules::update_all(&mut self.rules, quotas);
+        self.mutations.update(quotas);
         self.check_at = Instant::ZERO;
         if had_quotas && self.is_empty() {
             self.uncounted = SortedMap::new();
@@ -115,6 +127,11 @@ impl ClientQuotas {
     /// The measurement of core time, if a quota needs it.
     pub fn time(&mut self) -> Option<&mut CoreTime> {
         self.measures_time().then_some(&mut self.time)
+    }
+
+    /// Who shares a client's quota, and its value. Without a kind, it is [`MUTATION_RATE`].
+    pub fn limit(&self, kind: Option<Kind>, client: (&Str, &Str)) -> Option<(Entity, f64)> {
+        kind.map_or(&self.mutations, |it| &self.rules[it as usize]).find(client.0, client.1)
     }
 
     /// One sample's worth of a client's quota.
@@ -147,12 +164,8 @@ impl ClientQuotas {
         let (window, amount) = (self.window, amount + self.uncounted.remove(&key).unwrap_or(0.0));
         let delay = self.node.with_meter(now, key.clone(), |meter| {
             meter.record(now, window, rate, amount);
-            let delay = if kind == Kind::Request {
-                meter.cap_excess(window);
-                meter.delay(now).min(window.sample)
-            } else {
-                meter.delay(now)
-            };
+            let delay = meter.delay(now);
+            let delay = if kind == Kind::Request { delay.min(window.sample) } else { delay };
             meter.recent.add(now, amount, delay);
             delay
         });

@@ -10,7 +10,7 @@ use protocol::Str;
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
 /// The quotas of a metadata image.
-pub(crate) type QuotaTable = SharedMap<QuotaEntity, Arc<Quotas>>;
+pub type QuotaTable = SharedMap<QuotaEntity, Arc<Quotas>>;
 
 /// The clients that share a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,7 +70,11 @@ impl Rules {
         Self::update_all(std::slice::from_mut(self), quotas);
     }
 
-    /// The same in one pass, for rules that are always updated together.
+    pub(crate) fn is_current(&self, quotas: &QuotaTable) -> bool {
+        quotas.changes_since(&self.source).is_empty()
+    }
+
+    /// Updates rules that are always updated together, in one pass.
     pub(crate) fn update_all(all: &mut [Self], quotas: &QuotaTable) {
         let previous = all[0].source.clone();
         for change in quotas.changes_since(&previous) {

@@ -420,7 +420,7 @@ impl Handlers {
         if let Some(view) = cx.view {
             self.requests.server_mut().set_authorizer(&view.authorizer);
             self.requests.server_mut().set_brokers(&view.image);
-            self.requests.server_mut().quotas_mut().update(view.image.quotas());
+            self.requests.server_mut().update_quotas(cx.now.mono, view.image.quotas());
         }
         for id in self.requests.take_awaiting_metadata() {
             if let Some(continuation) = self.requests.take_continuation(id) {

@@ -83,7 +83,7 @@ fn a_request_quota_throttles_for_one_sample_and_forgets_a_huge_excess() {
     let mut quotas = quotas(&NodeUsage::default(), "request_percentage", 1.0);
     let client = (&"alice".into(), &"".into());
     assert_eq!(quotas.record(at(0), Kind::Request, client, 1e3), Duration::from_secs(1));
-    assert_eq!(quotas.record(at(21_001), Kind::Request, client, 0.0), Duration::ZERO);
+    assert_eq!(quotas.record(at(11_000), Kind::Request, client, 0.0), Duration::ZERO);
 }
 
 #[test]

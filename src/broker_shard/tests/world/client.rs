@@ -60,7 +60,7 @@ pub(crate) struct World {
 }
 
 /// A request that awaits its response.
-pub(crate) struct InFlight(ClientSocket);
+pub(crate) struct InFlight(pub(crate) ClientSocket);
 
 impl World {
     pub(crate) fn new(seed: u64, shards: u16, faults: FaultPlan) -> Self {

@@ -2,7 +2,7 @@
 
 use base::Duration;
 use protocol::client_quota_record::EntityData;
-use protocol::{ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest};
+use protocol::{ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest, ProduceRequest};
 use sim_driver::{ClientSocket, FaultPlan};
 
 use crate::client::{self, World};
@@ -101,4 +101,28 @@ fn the_request_quota_throttles_any_api_for_at_most_one_sample() {
     let fetch = client::fetch("orders", 0, 0, 0);
     assert_eq!(world.round_trip(12, &fetch).throttle_time_ms, 1_000);
     assert_eq!(world.round_trip(12, &FetchRequest { replica_id: 2, ..fetch }).throttle_time_ms, 0);
+}
+
+#[test]
+fn raising_or_removing_a_quota_frees_its_muted_connections() {
+    const KEY: &str = "producer_byte_rate";
+    let request = client::produce("orders", 0, batch(&[&"x".repeat(VALUE_BYTES)]));
+    for (key, value, is_freed) in [
+        (KEY, None, true),
+        (KEY, Some(1e6), true),
+        (KEY, Some(50.0), false),
+        ("consumer_byte_rate", Some(1e6), false),
+    ] {
+        let mut world = node();
+        set_quota(&mut world, KEY, Some(100.0));
+        let first = world.send(9, &request);
+        assert!(world.receive::<ProduceRequest>(9, &first).throttle_time_ms > 30_000);
+        let (second, sent_at) = (world.send_on(first.0, 9, &request), world.now());
+        world.pause();
+        set_quota(&mut world, key, value);
+        let throttle_ms = world.finish::<ProduceRequest>(9, second).throttle_time_ms;
+        let waited = world.now().since(sent_at);
+        assert_eq!(waited < Duration::from_secs(1), is_freed, "{key} {value:?}: {waited:?}");
+        assert_eq!(throttle_ms == 0, is_freed);
+    }
 }
