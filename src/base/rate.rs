@@ -91,13 +91,10 @@ impl RateMeter {
         self.rate.map_or(f64::NEG_INFINITY, |rate| -self.balance_at(now) / rate)
     }
 
-    /// If more than `kept` is unpaid at this time, starts over as if only that much had been used.
-    pub fn forgive(&mut self, at: Instant, kept: f64) {
-        if -self.balance_at(at) > kept {
-            self.updated_at = self.updated_at.max(at);
-            self.fill();
-            self.balance -= kept;
-        }
+    /// Forgets the part of the debt at this time that exceeds `debt_max`.
+    pub fn cap_debt(&mut self, at: Instant, debt_max: f64) {
+        let time = at.max(self.ahead_until).since(self.updated_at);
+        self.balance = self.balance.max(-debt_max - self.rate.unwrap_or(0.0) * time.as_secs_f64());
     }
 
     /// Shards read the clock at the start of their turns, so `now` can be in the meter's past.

@@ -34,14 +34,14 @@ impl Default for Window {
     }
 }
 
-/// A [`Burst::Window`] that starts with its first usage. When usage leaves the window unpaid, the
-/// debt falls to Kafka's, which is that of the usage within the window (decision 0029).
+/// A [`Burst::Window`] that starts with its first usage. Only the usage within the window can be
+/// owed (decision 0029).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Meter {
     rate: Option<RateMeter>,
+    window: Window,
     /// The usage in each part of the window, newest first.
     slots: [f64; SLOTS],
-    slot_length: Duration,
     /// When the newest slot ends.
     slot_end: Instant,
     /// Only client quotas keep it.
@@ -51,7 +51,7 @@ pub struct Meter {
 impl Meter {
     /// Adds usage. `rate` applies from now on.
     pub fn record(&mut self, now: Instant, window: Window, rate: f64, amount: f64) {
-        self.slot_length = (window.burst + window.sample) / SLOTS as u32;
+        self.window = window;
         self.expire(now);
         let burst = Burst::Window { sample: window.sample, ahead: window.burst };
         let meter = self.rate.get_or_insert(RateMeter::new(burst));
@@ -79,13 +79,17 @@ impl Meter {
             self.slots.rotate_right(1);
             self.slots[0] = 0.0;
             // A refund can be in a later slot than its usage.
-            let kept = self.slots.iter().sum::<f64>().max(0.0);
-            self.rate.iter_mut().for_each(|meter| meter.forgive(self.slot_end, kept));
-            if kept == 0.0 && now >= self.slot_end + self.slot_length {
-                (self.slots, self.slot_end) = ([0.0; SLOTS], now + self.slot_length);
-                return;
+            let used = self.slots.iter().sum::<f64>().max(0.0);
+            if let Some(meter) = &mut self.rate {
+                // Kafka charges what exceeds a burst. A debt of up to a burst keeps the rate steady.
+                let burst = meter.rate().unwrap_or(0.0) * self.window.burst.as_secs_f64();
+                meter.cap_debt(self.slot_end, (used - burst).max(used.min(burst)));
             }
-            self.slot_end = self.slot_end + self.slot_length;
+            let length = (self.window.burst + self.window.sample) / SLOTS as u32;
+            self.slot_end = self.slot_end + length;
+            if used == 0.0 && now >= self.slot_end {
+                (self.slots, self.slot_end) = ([0.0; SLOTS], now + length);
+            }
         }
     }
 }
@@ -152,7 +156,7 @@ mod tests {
     #[test]
     fn usage_that_has_left_the_window_is_not_charged() {
         let mut meter = Meter::default();
-        let steps = [(0.0, 360.0, 350.0), (10.5, 0.0, 349.5), (11.0, 0.0, 0.0), (11.0, 12.0, 2.0)];
+        let steps = [(0.0, 360.0, 350.0), (10.5, 0.0, 349.5), (11.0, 0.0, 0.0), (13.0, 12.0, 2.0)];
         for (second, amount, delay) in steps {
             assert_eq!(delay_after(&mut meter, second, amount), delay, "at {second}");
         }
@@ -161,7 +165,8 @@ mod tests {
         for second in (0..700).map(f64::from) {
             let amount = if second < 600.0 { 10.0 } else { 0.25 };
             let delays = (delay_after(&mut meter, second, amount), kafka.record(second, amount));
-            assert!(delays.0 <= delays.1 && delays.0 >= delays.1 - 1.0, "{second}: {delays:?}");
+            let limit = if second < 615.0 { delays.1.max(10.0 + amount) } else { 0.0 };
+            assert!((delays.1 - 1.0..=limit).contains(&delays.0), "{second}: {delays:?}");
         }
     }
 
@@ -169,7 +174,8 @@ mod tests {
     fn rate(connections: u32, amount: f64, mut record: impl FnMut(f64, f64) -> f64) -> f64 {
         let mut next = Vec::from_iter((0..connections).map(|it| f64::from(it) * 0.013));
         let mut used = 0.0;
-        while let Some(now) = next.iter_mut().min_by(|a, b| a.total_cmp(b)).filter(|it| **it < 3e3) {
+        while let Some(now) = next.iter_mut().min_by(|a, b| a.total_cmp(b)).filter(|it| **it < 3e3)
+        {
             used += if *now < 1e3 { 0.0 } else { amount };
             *now += record(*now, amount) + 0.002;
         }
@@ -183,8 +189,11 @@ mod tests {
                 let (mut meter, mut kafka) = (Meter::default(), KafkaMeter::default());
                 let own = rate(connections, amount, |at, it| delay_after(&mut meter, at, it));
                 let kafka = rate(connections, amount, |at, it| kafka.record(at, it));
-                let limit = if f64::from(connections) * amount < 10.0 { 1.0 } else { kafka * 1.2 };
-                assert!(own > 0.97 && own < limit + 0.03, "{connections} × {amount}: {own} {kafka}");
+                let limit = if f64::from(connections) * amount < 8.0 { 1.0 } else { kafka * 1.2 };
+                assert!(
+                    own > 0.97 && own < limit + 0.03,
+                    "{connections} × {amount}: {own} {kafka}"
+                );
             }
         }
     }

@@ -2,7 +2,9 @@
 
 use base::Duration;
 use protocol::client_quota_record::EntityData;
-use protocol::{ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest, ProduceRequest};
+use protocol::{
+    ApiVersionsRequest, ClientQuotaRecord, FetchRequest, MetadataRequest, ProduceRequest,
+};
 use sim_driver::{ClientSocket, FaultPlan};
 
 use crate::client::{self, World};
@@ -125,4 +127,14 @@ fn raising_or_removing_a_quota_frees_its_muted_connections() {
         assert_eq!(waited < Duration::from_secs(1), is_freed, "{key} {value:?}: {waited:?}");
         assert_eq!(throttle_ms == 0, is_freed);
     }
+}
+
+#[test]
+fn a_client_that_is_muted_for_minutes_is_told_to_return_sooner() {
+    let mut world = node();
+    set_quota(&mut world, "producer_byte_rate", Some(20.0));
+    let request = client::produce("orders", 0, batch(&[&"x".repeat(VALUE_BYTES)]));
+    let sockets = connect(&mut world, (1, 1));
+    let responses = world.saturate(&sockets, 9, &request, Duration::from_secs(180));
+    assert_eq!(Vec::from_iter(responses[0].iter().map(|it| it.throttle_time_ms)), [10_000]);
 }
