@@ -1,6 +1,8 @@
 //! The rules that span several keys of the group coordinator (`GroupCoordinatorConfig`,
 //! `ShareGroupConfig`).
 
+use base::SortedSet;
+
 use crate::error::ConfigError;
 use crate::settings::Settings;
 use crate::value::invalid;
@@ -58,15 +60,29 @@ const ORDERS: &[(&str, Order, &str)] = &[
     ("streams.task.offset.interval.ms", AtLeast, "streams.min.task.offset.interval.ms"),
 ];
 
-/// The assignors that are built in. Any other would be a Java class.
+/// The assignors that are built in. Any other would be a Java plugin.
 const ASSIGNORS: [(&str, &[&str]); 3] = [
     ("group.consumer.assignors", &["uniform", "range"]),
     ("group.share.assignors", &["simple"]),
     ("group.streams.assignors", &["sticky"]),
 ];
 
+/// Kafka also takes the classes of its own assignors, and release 3.9 shows them as its default.
+const ASSIGNOR_PACKAGE: &str = "org.apache.kafka.coordinator.group.";
+
 /// The highest compression codec id, zstd.
 const CODEC_MAX: i64 = 4;
+
+/// The name of the assignor that an entry of `group.*.assignors` selects.
+pub fn assignor_name(entry: &str) -> &str {
+    match entry.strip_prefix(ASSIGNOR_PACKAGE) {
+        Some("assignor.UniformAssignor") => "uniform",
+        Some("assignor.RangeAssignor") => "range",
+        Some("assignor.SimpleAssignor") => "simple",
+        Some("streams.assignor.StickyTaskAssignor") => "sticky",
+        _ => entry,
+    }
+}
 
 pub(crate) fn check(settings: &Settings) -> Result<(), ConfigError> {
     for name in
@@ -78,9 +94,15 @@ pub(crate) fn check(settings: &Settings) -> Result<(), ConfigError> {
         }
     }
     for (key, known) in ASSIGNORS {
-        let mut names = settings.list(key).unwrap_or(&[]).iter();
-        if let Some(name) = names.find(|name| !known.contains(&name.as_str())) {
-            return Err(invalid(key, name, &format!("expected one of {}", known.join(", "))));
+        let mut seen = SortedSet::new();
+        for entry in settings.list(key).unwrap_or(&[]) {
+            let name = assignor_name(entry);
+            if !known.contains(&name) {
+                return Err(invalid(key, entry, &format!("expected one of {}", known.join(", "))));
+            }
+            if !seen.insert(name) {
+                return Err(format!("{key} has {name} both as a name and as a class").into());
+            }
         }
     }
     for &(left, order, right) in ORDERS {

@@ -43,6 +43,7 @@ pub use describe::{
 };
 pub use documentation::documentation;
 pub use error::ConfigError;
+pub use group_checks::assignor_name;
 pub use layers::Layers;
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use offset_reset::OffsetReset;

@@ -101,12 +101,11 @@ impl ProtocolMap {
     }
 }
 
-/// Reads `key:value,…`; a value may not hold a colon, a key may (`Csv.parseCsvMap`).
+/// Reads `key:value,…`; a value may not hold a colon, a key may (`Csv.parseCsvMap`). Unlike a list,
+/// a map may end in commas.
 pub(crate) fn parse_map<'a>(key: &str, text: &'a str) -> Result<Vec<(&'a str, &'a str)>, String> {
-    if text.is_empty() {
-        return Ok(Vec::new());
-    }
-    text.split(',')
+    let text = text.trim_end_matches(|it| it == ',' || it <= ' ');
+    text.split_terminator(',')
         .map(|entry| {
             let entry = entry.trim();
             let (name, value) = entry

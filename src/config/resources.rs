@@ -78,7 +78,8 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
     check_ranges(&values, config.settings())?;
     if let Some(assignor) = values.text("streams.assignor.name") {
         let known = config.settings().list("group.streams.assignors").unwrap_or_default();
-        if !known.iter().any(|one| one == assignor) {
+        let known = Vec::from_iter(known.iter().map(|it| crate::assignor_name(it)));
+        if !known.contains(&assignor) {
             return Err(invalid(format!(
                 "invalid streams.assignor.name '{assignor}': expected one of {}",
                 known.join(", ")

@@ -84,7 +84,9 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
     };
     ConsumerConfig {
         membership,
-        assignors: assignors.filter_map(|name| Assignor::named(name)).collect(),
+        assignors: assignors
+            .filter_map(|name| Assignor::named(config::assignor_name(name)))
+            .collect(),
         allows_upgrade: allows("upgrade"),
         allows_downgrade: allows("downgrade"),
         regex_refresh_interval_ms: simple.group_consumer_regex_refresh_interval_ms,

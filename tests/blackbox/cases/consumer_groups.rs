@@ -5,7 +5,10 @@ use blackbox::{Broker, Cluster, Running, await_that, kcat, python, quick_java, r
 /// The settings that make the responses to a script reproducible.
 pub(crate) const SCRIPT_SETTINGS: [(&str, &str); 6] = [
     ("offsets.topic.num.partitions", "1"),
-    ("group.consumer.assignors", "range,uniform"),
+    (
+        "group.consumer.assignors",
+        "org.apache.kafka.coordinator.group.assignor.RangeAssignor,uniform",
+    ),
     ("group.consumer.assignment.interval.ms", "0"),
     ("group.consumer.max.size", "3"),
     ("group.consumer.session.timeout.ms", "600000"),

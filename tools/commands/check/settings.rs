@@ -75,6 +75,7 @@ fn check_setting(id: i32, name: &str, value: &str, findings: &mut Findings) -> b
         return false;
     }
     let key = key::BROKER.get(base);
+    let value = config::assignor_name(value);
     let is_default =
         key.is_some_and(|it| matches!(it.default, key::Default::Text(it) if it == value));
     if value.is_empty() || is_default {
