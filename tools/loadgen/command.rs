@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         None => options.with_omb_files().and_then(|extended| match extended {
             Some((options, files)) => {
                 options.output.progress(&format!("From {}: {files}", files.source));
-                benchmark(&options, &files)
+                benchmark(&options, &files).map_err(|error| files.locate(error))
             }
             None => benchmark(options, &omb::Translation::default()),
         }),

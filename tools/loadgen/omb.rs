@@ -25,7 +25,7 @@ pub(crate) struct Options {
     /// A workload file. Options on the command line replace its values.
     #[arg(long, value_name = "FILE")]
     omb_workload: Option<PathBuf>,
-    /// A file for its Kafka driver. Options on the command line replace its values.
+    /// A file for its Kafka or Redpanda driver. Options on the command line replace its values.
     #[arg(long, value_name = "FILE")]
     omb_driver: Option<PathBuf>,
     /// Multiply the workload's rate and backlog by this factor.
@@ -45,6 +45,8 @@ pub(crate) struct Translation {
     pub(crate) flags: Vec<Flag>,
     /// `bootstrap.servers` and the security properties of the driver.
     connection: Pairs,
+    /// Where each of those is.
+    connection_origins: Pairs,
     /// The names of the files, for the results.
     pub(crate) source: String,
 }
@@ -56,7 +58,7 @@ pub(crate) struct Flag {
     name: &'static str,
     /// `None` for a switch.
     value: Option<String>,
-    /// The file and the option that it comes from, for errors.
+    /// The file, line and option that it comes from, for errors.
     origin: String,
 }
 
@@ -75,9 +77,7 @@ impl Options {
         }
         if let Some(path) = &self.omb_driver {
             let fields = Fields::read(path, &self.omb_ignore)?;
-            let (flags, connection) = driver::translate(fields, &self.omb_ignore)?;
-            translation.flags.extend(flags);
-            translation.connection = connection;
+            driver::translate(fields, &self.omb_ignore, &mut translation)?;
         }
         let paths = [&self.omb_workload, &self.omb_driver].into_iter().flatten();
         let names = paths.map(|path| path.file_name().unwrap_or_default().to_string_lossy());
@@ -87,6 +87,24 @@ impl Options {
 }
 
 impl Translation {
+    /// Adds to an error where the files set the flags and properties that it names.
+    pub(crate) fn locate(&self, error: String) -> String {
+        let is_named = |name: &str| {
+            let mut words = error.split(|it: char| !it.is_alphanumeric() && !"-.".contains(it));
+            words.any(|word| word == name)
+        };
+        let flags = self.flags.iter().filter(|it| {
+            is_named(&format!("--{}", it.name))
+                || (it.name == "payload-file" && it.value.iter().any(|it| error.contains(it)))
+        });
+        let properties = self.connection_origins.iter().filter(|(name, _)| is_named(name));
+        let origins = flags.map(|it| &*it.origin).chain(properties.map(|(_, it)| &**it));
+        match Vec::from_iter(origins).join("; ") {
+            origins if origins.is_empty() => error,
+            origins => format!("{error} (see {origins})"),
+        }
+    }
+
     /// `--bootstrap-server` replaces the driver's address. Client properties or a profile also
     /// replace its security settings.
     pub(crate) fn target(

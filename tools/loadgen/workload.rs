@@ -274,7 +274,7 @@ impl Workload {
                 false => "--transaction-ms needs --acks all",
             }
         } else if u64::from(per_scope) * u64::from(self.scopes()) > CLIENTS_MAX {
-            &format!("the topics and groups have more than {CLIENTS_MAX} clients in all")
+            &format!("--topics, --producers, --groups and --consumers exceed {CLIENTS_MAX} clients")
         } else if needs_consumers && self.consumers == 0 {
             "--verify, --backlog and --groups need at least one consumer"
         } else if !stamp_fits {

@@ -1,12 +1,18 @@
-//! The files of OMB's Kafka driver. Absent properties have the defaults of the Java client 3.6,
-//! which that driver uses.
+//! The files of the Kafka drivers of OMB and its forks. Absent properties have the defaults of the
+//! Java client 3.6, which OMB uses.
 
 use config::Pairs;
 
-use super::Flag;
 use super::fields::Fields;
+use super::{Flag, Translation};
 
-const CLASS: &str = "io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver";
+/// The drivers that run plain Java clients, and the milliseconds between their own commits.
+const CLASSES: [(&str, u64); 4] = [
+    ("io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver", 0),
+    ("io.openmessaging.benchmark.driver.gateway.KafkaBenchmarkDriver", 0),
+    ("io.openmessaging.benchmark.driver.redpanda.RedpandaBenchmarkDriver", 5_000),
+    ("io.openmessaging.benchmark.driver.redpanda.swarm.RedpandaBenchmarkDriver", 0),
+];
 const IN_FLIGHT: &str = "max.in.flight.requests.per.connection";
 const IDEMPOTENCE: &str = "enable.idempotence";
 /// The Java producer turns idempotence off above this.
@@ -26,27 +32,30 @@ const CONSUMER_COUNTS: [(&str, &str, u64); 4] = [
     ("fetch.max.bytes", "fetch-max-bytes", 50 << 20),
     ("max.partition.fetch.bytes", "partition-fetch-bytes", 1 << 20),
 ];
-const CONSUMER_OTHERS: [&str; 5] = [
+const CONSUMER_OTHERS: [&str; 6] = [
     "auto.offset.reset",
     "enable.auto.commit",
     "auto.commit.interval.ms",
     "isolation.level",
     "group.protocol",
+    "offsetCommitLingerMs",
 ];
 const TIMEOUTS: [&str; 3] = ["request.timeout.ms", "default.api.timeout.ms", "delivery.timeout.ms"];
 /// OMB replaces these, so they have no effect there either.
 const REPLACED: [&str; 5] =
     ["key.serializer", "value.serializer", "key.deserializer", "value.deserializer", "group.id"];
 
-/// Returns the flags, and the properties of the connections.
+/// Adds the flags, and the properties of the connections.
 pub(super) fn translate(
     mut fields: Fields,
     ignored: &[String],
-) -> Result<(Vec<Flag>, Pairs), String> {
-    fields.choice("driverClass", &[(CLASS, ())])?;
+    translation: &mut Translation,
+) -> Result<(), String> {
+    let commit_ms = fields.choice("driverClass", &CLASSES)?.unwrap_or(0);
     fields.text("name")?;
-    // Earlier versions of OMB delete the topics of earlier runs. Each run here has new ones.
+    // These delete or skip the records of earlier runs, which a run here never reads.
     fields.boolean("reset")?;
+    fields.boolean("resetToLatest")?;
     let mut flags = fields.counts(&[("replicationFactor", "replication-factor")])?;
     let mut topic = fields.block("topicConfig", ignored)?;
     for (name, value) in topic.take_all(|_| true) {
@@ -67,15 +76,16 @@ pub(super) fn translate(
         CONSUMER_OTHERS.contains(&name) || CONSUMER_COUNTS.iter().any(|it| it.0 == name)
     });
     flags.extend(producer_flags(&mut producer)?);
-    flags.extend(consumer_flags(&mut consumer)?);
+    flags.extend(consumer_flags(&mut consumer, commit_ms)?);
     let mut blocks = [common, producer, consumer];
     flags.extend(timeout(&mut blocks)?);
-    let connection = connection(&mut blocks)?;
+    translation.connection = connection(&mut blocks, &mut translation.connection_origins)?;
     for mut block in blocks {
         block.take_all(|name| REPLACED.contains(&name));
         block.finish()?;
     }
-    Ok((flags, connection))
+    translation.flags.extend(flags);
+    Ok(())
 }
 
 fn producer_flags(fields: &mut Fields) -> Result<Vec<Flag>, String> {
@@ -106,19 +116,20 @@ fn producer_flags(fields: &mut Fields) -> Result<Vec<Flag>, String> {
     Ok(flags)
 }
 
-fn consumer_flags(fields: &mut Fields) -> Result<Vec<Flag>, String> {
-    let [reset, auto_commit, interval, isolation, protocol] = CONSUMER_OTHERS;
+fn consumer_flags(fields: &mut Fields, commit_ms: u64) -> Result<Vec<Flag>, String> {
+    let [reset, auto_commit, interval, isolation, protocol, linger] = CONSUMER_OTHERS;
     let mut flags = Vec::new();
     for (name, flag, default) in CONSUMER_COUNTS {
         flags.push(Flag::new(flag, fields.count(name)?.unwrap_or(default), fields.origin(name)));
     }
     // The consumers are ready before the first record, so both values have the same effect.
     fields.choice(reset, &[("earliest", ()), ("latest", ())])?;
-    // Unless this is set, OMB commits after every poll.
+    // Unless this is set, the driver commits.
     let is_automatic = fields.boolean(auto_commit)? == Some(true);
-    let interval_ms = fields.count(interval)?.unwrap_or(5_000);
-    let interval_ms = if is_automatic { interval_ms } else { 0 };
-    flags.push(Flag::new("commit-interval-ms", interval_ms, fields.origin(interval)));
+    let automatic = (fields.count(interval)?.unwrap_or(5_000), interval);
+    let own = (fields.count(linger)?.unwrap_or(commit_ms), linger);
+    let (interval_ms, name) = if is_automatic { automatic } else { own };
+    flags.push(Flag::new("commit-interval-ms", interval_ms, fields.origin(name)));
     let levels = [("read_uncommitted", false), ("read_committed", true)];
     if fields.choice(isolation, &levels)? == Some(true) {
         flags.push(Flag::switch("read-committed", fields.origin(isolation)));
@@ -140,7 +151,7 @@ fn timeout(blocks: &mut [Fields]) -> Result<Option<Flag>, String> {
 }
 
 /// All clients connect alike, so the blocks must agree.
-fn connection(blocks: &mut [Fields]) -> Result<Pairs, String> {
+fn connection(blocks: &mut [Fields], origins: &mut Pairs) -> Result<Pairs, String> {
     let is_connection = |name: &str| {
         ["bootstrap.servers", "security.protocol", "client.id"].contains(&name)
             || ["ssl.", "sasl.", "config.providers"].iter().any(|it| name.starts_with(it))
@@ -154,6 +165,7 @@ fn connection(blocks: &mut [Fields]) -> Result<Pairs, String> {
             if pairs.get(&name).is_some_and(|earlier| earlier.trim() != value.trim()) {
                 return Err(block.invalid(&name, "must be the same for all clients"));
             }
+            origins.insert(name.clone(), block.origin(&name));
             pairs.insert(name, value);
         }
     }

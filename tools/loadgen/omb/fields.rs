@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use config::properties;
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
@@ -13,37 +14,60 @@ use super::Flag;
 const NUMBER_MAX: f64 = 1e15;
 
 pub(super) struct Fields {
-    /// The file, and the block if these are properties.
-    place: String,
+    file: String,
+    /// The option that holds these properties, if they are properties.
+    block: Option<&'static str>,
+    values: BTreeMap<String, Field>,
+    /// The line and block of each option, also after it was taken.
+    places: BTreeMap<String, (usize, Option<&'static str>)>,
+}
+
+struct Field {
     /// `None` for a list or a mapping.
-    values: BTreeMap<String, Option<String>>,
+    text: Option<String>,
+    line: usize,
+    /// Whether the lines of its text are the following lines of the file.
+    is_literal: bool,
 }
 
 impl Fields {
     pub(super) fn read(path: &Path, ignored: &[String]) -> Result<Self, String> {
-        let (place, text) = (path.display().to_string(), client::read_text(path)?);
-        let mut values =
-            parse_mapping(&text).map_err(|it| format!("cannot parse {place}: {it}"))?;
+        let (file, text) = (path.display().to_string(), client::read_text(path)?);
+        let values = parse_mapping(&text).map_err(|it| format!("cannot parse {file}: {it}"))?;
         if values.is_empty() {
-            return Err(format!("{place} has no options"));
+            return Err(format!("{file} has no options"));
         }
+        Ok(Self::new(file, None, values, ignored))
+    }
+
+    fn new(
+        file: String,
+        block: Option<&'static str>,
+        mut values: BTreeMap<String, Field>,
+        ignored: &[String],
+    ) -> Self {
         values.retain(|name, _| !ignored.contains(name));
-        Ok(Self { place, values })
+        let places = values.iter().map(|(name, it)| (name.clone(), (it.line, block))).collect();
+        Self { file, block, values, places }
     }
 
     /// Takes an option whose text is in the format of Java properties.
-    pub(super) fn block(&mut self, name: &str, ignored: &[String]) -> Result<Self, String> {
-        // The byte order mark makes the parser read UTF-8.
-        let text = format!("\u{feff}{}", self.text(name)?.unwrap_or_default());
-        let pairs = config::parse_properties(text.as_bytes());
-        let pairs = pairs.map_err(|error| self.invalid(name, &format!("is malformed: {error}")))?;
-        let kept = pairs.iter().filter(|(name, _)| !ignored.contains(name));
-        let values = kept.map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
-        Ok(Self { place: self.origin(name), values })
+    pub(super) fn block(&mut self, name: &'static str, ignored: &[String]) -> Result<Self, String> {
+        let (start, is_literal) =
+            self.values.get(name).map_or((0, false), |it| (it.line, it.is_literal));
+        let text = self.text(name)?.unwrap_or_default();
+        let entries = properties::entries(&text);
+        let entries =
+            entries.map_err(|error| self.invalid(name, &format!("is malformed: {error}")))?;
+        let fields = entries.into_iter().map(|(key, value)| {
+            let line = start + properties::line_of(&text, &key).filter(|_| is_literal).unwrap_or(0);
+            (key, Field { text: Some(value), line, is_literal: false })
+        });
+        Ok(Self::new(self.file.clone(), Some(name), fields.collect(), ignored))
     }
 
     pub(super) fn text(&mut self, name: &str) -> Result<Option<String>, String> {
-        match self.values.remove(name) {
+        match self.values.remove(name).map(|it| it.text) {
             Some(None) => {
                 Err(self.invalid(name, "must be text or a number, not a list or mapping"))
             }
@@ -102,14 +126,23 @@ impl Fields {
     /// Takes the options whose names match, in the order of their names.
     pub(super) fn take_all(&mut self, matches: impl Fn(&str) -> bool) -> Vec<(String, String)> {
         let taken = self.values.extract_if(.., |name, _| matches(name));
-        taken.map(|(name, value)| (name, value.unwrap_or_default())).collect()
+        taken.map(|(name, value)| (name, value.text.unwrap_or_default())).collect()
     }
 
     /// Adds the options of `defaults` that match and are absent here.
     pub(super) fn inherit(&mut self, defaults: &mut Self, matches: impl Fn(&str) -> bool) {
-        for (name, value) in defaults.take_all(matches) {
-            self.values.entry(name).or_insert(Some(value));
+        for (name, value) in defaults.values.extract_if(.., |name, _| matches(name)) {
+            self.places.entry(name.clone()).or_insert((value.line, defaults.block));
+            self.values.entry(name).or_insert(value);
         }
+    }
+
+    /// Takes the options that have the value with which they change nothing.
+    pub(super) fn take_neutral(&mut self, neutral: &[(&str, &str)]) {
+        self.values.retain(|name, field| {
+            let has = |value: &str| field.text.as_ref().is_some_and(|it| it.trim() == value);
+            !neutral.iter().any(|(known, value)| known == name && has(value))
+        });
     }
 
     pub(super) fn require(&self, names: &[&str]) -> Result<(), String> {
@@ -120,24 +153,33 @@ impl Fields {
     /// Fails if any option was not taken.
     pub(super) fn finish(self) -> Result<(), String> {
         // A broken continuation line turns a secret into the name of a property.
-        let is_property = self.place.ends_with("Config");
         let is_safe = |name: &str| {
             let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '.';
-            !is_property || name.contains('.') && name.chars().all(is_plain)
+            self.block.is_none() || name.contains('.') && name.chars().all(is_plain)
         };
-        let shown =
-            |name: &String| if is_safe(name) { name.clone() } else { "a malformed line".into() };
-        match Vec::from_iter(self.values.keys().map(shown)).join(", ") {
-            _ if self.values.is_empty() => Ok(()),
+        let mut left = Vec::from_iter(&self.values);
+        left.sort_by_key(|(_, field)| field.line);
+        let shown = left.iter().map(|(name, field)| {
+            let name = if is_safe(name) { name } else { "a malformed property" };
+            format!("{name} (line {})", field.line)
+        });
+        let block = self.block.map_or(String::new(), |it| format!("{it}: "));
+        match Vec::from_iter(shown).join(", ") {
+            _ if left.is_empty() => Ok(()),
             names => Err(format!(
-                "{}: cannot honour {names}; --omb-ignore NAME runs without an option",
-                self.place
+                "{}: {block}cannot honour {names}; --omb-ignore NAME runs without an option",
+                self.file
             )),
         }
     }
 
+    /// The file, the line if the option is present, the block if any, and the name.
     pub(super) fn origin(&self, name: &str) -> String {
-        format!("{}: {name}", self.place)
+        let place = self.places.get(name);
+        let line = place.map_or(String::new(), |it| format!(", line {}", it.0));
+        let block = place.map_or(self.block, |it| it.1);
+        let block = block.map_or(String::new(), |it| format!("{it}: "));
+        format!("{}{line}: {block}{name}", self.file)
     }
 
     pub(super) fn invalid(&self, name: &str, problem: &str) -> String {
@@ -146,15 +188,18 @@ impl Fields {
 }
 
 /// Reads the parser's events, which keep each scalar's text and need no recursion. An option
-/// without a value is absent.
-fn parse_mapping(text: &str) -> Result<BTreeMap<String, Option<String>>, String> {
+/// without a value, or with an empty list or mapping, is absent.
+fn parse_mapping(text: &str) -> Result<BTreeMap<String, Field>, String> {
     let mut parser = Parser::new_from_str(text);
     let (mut values, mut anchors) = (BTreeMap::new(), BTreeMap::new());
-    let (mut depth, mut key) = (0, None);
+    let (mut depth, mut key, mut was_start) = (0, None, false);
     loop {
         let (event, position) = parser.next_token().map_err(|error| error.to_string())?;
         let at_line = |problem: &str| format!("line {}: {problem}", position.line());
-        let value = match (event, depth) {
+        let is_literal = matches!(event, Event::Scalar(_, TScalarStyle::Literal, ..));
+        let is_start = matches!(event, Event::MappingStart(..) | Event::SequenceStart(..));
+        let follows_start = std::mem::replace(&mut was_start, is_start);
+        let text = match (event, depth) {
             (Event::StreamEnd, _) => return Ok(values),
             (Event::MappingStart(..), 0) if !values.is_empty() => {
                 return Err(at_line("the file has a second document"));
@@ -169,7 +214,7 @@ fn parse_mapping(text: &str) -> Result<BTreeMap<String, Option<String>>, String>
             }
             (Event::MappingEnd | Event::SequenceEnd, _) => {
                 depth -= 1;
-                if depth != 1 {
+                if depth != 1 || (follows_start && key.take().is_some()) {
                     continue;
                 }
                 None
@@ -188,11 +233,14 @@ fn parse_mapping(text: &str) -> Result<BTreeMap<String, Option<String>>, String>
             _ => continue,
         };
         match key.take() {
-            None => key = Some(value.ok_or_else(|| at_line("expected the name of an option"))?),
-            Some(name) if values.contains_key(&name) => {
-                return Err(at_line(&format!("{name} is set twice")));
+            None => {
+                let name = text.ok_or_else(|| at_line("expected the name of an option"))?;
+                key = Some((name, position.line()));
             }
-            Some(name) => drop(values.insert(name, value)),
+            Some((name, line)) if values.contains_key(&name) => {
+                return Err(format!("line {line}: {name} is set twice"));
+            }
+            Some((name, line)) => drop(values.insert(name, Field { text, line, is_literal })),
         }
     }
 }

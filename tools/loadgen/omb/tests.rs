@@ -53,6 +53,7 @@ fn a_workload_becomes_flags_however_it_is_written() {
             "Topic: 2\nsubscriptionsPerTopic: 2",
             "Topic: &n 2\nsubscriptionsPerTopic: *n",
         ),
+        format!("{WORKLOAD}sampleRateMillis: 1000\nconsumerOnly: false\nexistingTopicList: []\n"),
         format!("{{{}}}", WORKLOAD.replace('\n', ", ")),
     ] {
         assert_eq!(flags("--omb-workload", &file, ""), expected, "{file}");
@@ -99,9 +100,9 @@ fn an_error_names_the_option_of_the_workload() {
         (
             "messageSizeDistribution:\n  0-1KB: 5\nzeta: 1",
             "",
-            "honour messageSizeDistribution, zeta;",
+            "honour messageSizeDistribution (line 10), zeta (line 12);",
         ),
-        ("keyDistributor: ZIPF", "", "file.yaml: keyDistributor is \"ZIPF\""),
+        ("keyDistributor: ZIPF", "", "file.yaml, line 10: keyDistributor is \"ZIPF\""),
         ("consumerBacklogSizeGB: 1\nbacklogDrainRatio: 0.9", "", "backlogDrainRatio must be 1"),
         ("consumerBacklogSizeGB: 1,5", "", "consumerBacklogSizeGB must be a number"),
         ("consumerBacklogSizeGB: [1]", "", "consumerBacklogSizeGB must be text or a number"),
@@ -111,6 +112,7 @@ fn an_error_names_the_option_of_the_workload() {
             "",
             "randomBytesRatio cannot be honoured",
         ),
+        ("consumerOnly: true\nexistingTopicList: [a]", "", "Only (line 10), existingTopicList"),
         ("topics: 5", "", "line 10: topics is set twice"),
         ("---\ntopics: 5", "", "second document"),
         ("a: [", "", "cannot parse"),
@@ -118,8 +120,10 @@ fn an_error_names_the_option_of_the_workload() {
     ];
     check("--omb-workload", WORKLOAD, &cases);
     let tiny = WORKLOAD.replace("300", "8");
-    let cases =
-        [("", "", "messageSize cannot be honoured"), ("", "--record-size 16", "--topics=4")];
+    let cases = [
+        ("", "", "line 4: messageSize cannot be honoured"),
+        ("", "--record-size 16", "--topics=4"),
+    ];
     check("--omb-workload", &tiny, &cases);
     check("--omb-workload", "", &[("", "", "has no options"), ("- 1", "", "expected `name")]);
 }
@@ -142,17 +146,48 @@ fn a_driver_has_the_defaults_of_the_java_client() {
         (consumer, "", "--commit-interval-ms=5000 --read-committed"),
         ("", "--topic-config a.b=3", "factor=3 --topic-config=c.d=2 --batch"),
         ("  buffer.memory=1", "--omb-ignore buffer.memory", expected),
-        ("  buffer.memory=1", "", "file.yaml: producerConfig: cannot honour buffer.memory;"),
-        ("  acks=0", "", "producerConfig: acks is \"0\""),
+        (
+            "  buffer.memory=1",
+            "",
+            "file.yaml: producerConfig: cannot honour buffer.memory (line 11);",
+        ),
+        ("  acks=0", "", "line 11: producerConfig: acks is \"0\""),
         ("  retries=0", "", "retries cannot be honoured"),
         ("  acks=1\n  enable.idempotence=true", "", "enable.idempotence needs acks=all"),
         ("  linger.ms=99999", "", "linger.ms cannot be honoured"),
         ("  bootstrap.servers=other:1", "", "bootstrap.servers must be the same"),
         ("  client.id={zone.id}", "", "client.id has {zone.id}"),
-        ("  s3cr.et\";", "", "cannot honour a malformed line;"),
+        ("  s3cr.et\";", "", "cannot honour a malformed property (line 11);"),
         ("driverClass: some.PulsarDriver", "", "driverClass is \"some.PulsarDriver\""),
     ];
     check("--omb-driver", DRIVER, &cases);
+    let inherited = DRIVER.replace("  linger.ms=7", "\n  # Why\n  linger.ms=x");
+    check("--omb-driver", &inherited, &[("", "", "line 9: commonConfig: linger.ms must be")]);
+}
+
+#[test]
+fn the_drivers_of_forks_commit_at_their_own_intervals() {
+    let base = format!("{DRIVER}driverClass: io.openmessaging.benchmark.driver.");
+    let lingering = "kafka.KafkaBenchmarkDriver\nconsumerConfig: offsetCommitLingerMs=70";
+    let cases = [
+        ("redpanda.RedpandaBenchmarkDriver", "", "--commit-interval-ms=5000"),
+        ("redpanda.swarm.RedpandaBenchmarkDriver", "", "--commit-interval-ms=0"),
+        (lingering, "", "--commit-interval-ms=70"),
+        ("redpanda.tx.RedpandaBenchmarkDriver", "", "line 11: driverClass is"),
+    ];
+    check("--omb-driver", &base, &cases);
+}
+
+#[test]
+fn a_later_error_names_the_lines_of_its_flags_and_properties() {
+    let translation = translate("--omb-driver", DRIVER, "").unwrap();
+    for (error, expected) in [
+        ("--linger-ms is wrong", "file.yaml, line 7: commonConfig: linger.ms)"),
+        ("bootstrap.servers: no port", "file.yaml, line 6: commonConfig: bootstrap.servers)"),
+        ("--linger is wrong", "is wrong"),
+    ] {
+        assert!(translation.locate(error.to_owned()).ends_with(expected), "{error}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! OMB's workload files. Absent options have the defaults of its class `Workload`.
+//! The workload files of OMB and its forks. Absent options have the defaults of OMB's `Workload`.
 
 use std::path::{Path, PathBuf};
 
@@ -24,6 +24,17 @@ const KEYS: [(&str, (&str, &str)); 3] = [
     ("KEY_ROUND_ROBIN", ("keys", "round-robin")),
     ("RANDOM_NANO", ("keys", "uniform")),
 ];
+/// These affect only names and how often progress is reported.
+const COSMETIC: [&str; 4] = ["name", "randomTopicNames", "sampleRateMillis", "logIntervalMillis"];
+/// Options of forks that cannot be honoured, and the values that turn them off.
+const NEUTRAL: [(&str, &str); 6] = [
+    ("consumerOnly", "false"),
+    ("partitionStickyRecords", "1"),
+    ("drainProducerRate", "-1"),
+    ("backlogProducerRate", "-1"),
+    ("warmupProducerRate", "-1"),
+    ("warmupProducerRateSeparationMinutes", "-1"),
+];
 
 /// OMB's `max-rate` files ask for this rate to saturate a cluster. Its producers then block.
 const FULL_SPEED: f64 = 10_000_000.0;
@@ -48,7 +59,8 @@ pub(super) fn translate(
 ) -> Result<Vec<Flag>, String> {
     fields.require(&COUNTS.map(|(name, _)| name))?;
     fields.require(&[DURATION])?;
-    fields.text("name")?;
+    fields.take_all(|name| COSMETIC.contains(&name));
+    fields.take_neutral(&NEUTRAL);
     let mut flags = fields.counts(&COUNTS)?;
     let (name, value) = fields.choice("keyDistributor", &KEYS)?.unwrap_or(NO_KEY);
     flags.push(Flag::new(name, value, fields.origin("keyDistributor")));
