@@ -92,7 +92,8 @@ impl Reporter {
             }
             Stage::ShareOffsets(cursor) => {
                 let offsets = &mut report.share_offsets;
-                let cursor = sources.coordinators.report_share_offsets(cursor, offsets);
+                let cursor =
+                    sources.coordinators.report_share_offsets(cx.now.wall_ms, cursor, offsets);
                 cursor.map_or(Stage::LedSharePartitions(0), Stage::ShareOffsets)
             }
             Stage::LedSharePartitions(from) => {
@@ -156,7 +157,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.server = sources.handlers.report(cx);
     report.followers = sources.handlers.report_followers(cx);
     report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
-    (report.topics, report.all_topics) = sources.handlers.topic_traffic().report();
+    (report.topics, report.all_topics) = sources.handlers.topic_traffic().report(cx.now.wall_ms);
     sources.coordinators.report_totals(report);
     report.dead_letters = sources.dead_letters.counts();
     let directories = (0..).zip(cx.setup.log_directories.iter()).map(|(index, directory)| {

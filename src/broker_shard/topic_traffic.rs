@@ -53,11 +53,15 @@ impl TopicTraffic {
     }
 
     /// The topics, and the total.
-    pub(crate) fn report(&mut self) -> (SharedMap<TopicId, TopicReport>, TopicCounters) {
+    pub(crate) fn report(
+        &mut self,
+        now_ms: i64,
+    ) -> (SharedMap<TopicId, TopicReport>, TopicCounters) {
         for (id, counters) in self.recent.drain() {
             self.total += counters;
             if let Some(topic) = self.topics.get_mut(&id) {
                 topic.counters += counters;
+                topic.used_ms = now_ms;
             }
         }
         (self.topics.clone(), self.total)
@@ -71,7 +75,7 @@ impl TopicTraffic {
         let image = image.filter(|_| has_traffic || self.topics.len() < self.idle_topics_max);
         let Some(name) = image.and_then(|image| image.topic_name(topic)) else { return false };
         let (name, counters) = (Arc::clone(name), TopicCounters::default());
-        self.topics.insert(topic, TopicReport { name, counters });
+        self.topics.insert(topic, TopicReport { name, counters, used_ms: 0 });
         true
     }
 }
@@ -103,11 +107,11 @@ mod tests {
                 TopicCounters { bytes_in, ..Default::default() },
             );
         }
-        let (topics, total) = traffic.report();
+        let (topics, total) = traffic.report(1);
         let topics: Vec<_> = topics.values().map(|it| (&*it.name, it.counters.bytes_in)).collect();
         assert_eq!((topics, total.bytes_in), (vec![("t1", 1010), ("t2", 100)], 1111));
         traffic.on_metadata(&old, &Image::default());
-        let (topics, total) = traffic.report();
+        let (topics, total) = traffic.report(1);
         assert_eq!((topics.len(), total.bytes_in), (0, 1111));
     }
 
@@ -120,8 +124,8 @@ mod tests {
             traffic.add(Some(&image), Uuid([id; 16]), counters);
         }
         assert_eq!(
-            Vec::from_iter(traffic.report().0.values().map(|it| &*it.name)),
-            ["t1", "t3", "t4"]
+            Vec::from_iter(traffic.report(7).0.values().map(|it| (&*it.name, it.used_ms))),
+            [("t1", 0), ("t3", 7), ("t4", 7)]
         );
     }
 
@@ -134,7 +138,7 @@ mod tests {
                     TopicCounters { bytes_in: u64::from(id <= busy_topics), ..Default::default() };
                 traffic.add(Some(&image), Uuid([id; 16]), counters);
             }
-            traffic.report().0
+            traffic.report(1).0
         };
         let first = report(255);
         let copied = [0, 1].map(|busy_topics| {

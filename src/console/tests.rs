@@ -18,9 +18,9 @@ use metadata::Image;
 use protocol::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use serde_json::{Value, json};
 use telemetry::{
-    ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, LedSharePartition,
-    LogDirReport, NodeReport, PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage,
-    TopicCounters, TopicReport,
+    ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Idleness, Latency,
+    LedSharePartition, LogDirReport, NodeReport, PartitionReport, QuorumReport, RaftReport,
+    ShareOffset, Stage, TopicCounters, TopicReport,
 };
 
 use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, SHARE_PARTITIONS_MAX, TOPICS_MAX};
@@ -123,7 +123,7 @@ fn group(id: &str, partitions: std::ops::Range<i32>) -> GroupReport {
         kind: "classic",
         state: "Empty",
         members: 0,
-        is_idle: true,
+        idleness: Idleness::UNUSED,
         offsets,
     }
 }
@@ -131,7 +131,13 @@ fn group(id: &str, partitions: std::ops::Range<i32>) -> GroupReport {
 /// A share group's position in a partition of `t`.
 fn share_offset(group: &str, partition: i32, progress: i64) -> ShareOffset {
     let (topic, partition) = (Uuid([7; 16]), PartitionIndex(partition));
-    ShareOffset { group: group.into(), topic, partition, progress: Offset(progress) }
+    ShareOffset {
+        group: group.into(),
+        topic,
+        partition,
+        progress: Offset(progress),
+        idleness: Idleness::UNUSED,
+    }
 }
 
 fn body(path: &str, sample: &Sample, history: &History) -> String {
@@ -302,7 +308,7 @@ fn history_has_one_point_per_report_and_forgets_old_latencies() {
         latest = sample(second, |data| {
             let counters =
                 TopicCounters { bytes_in: 500 * u64::from(second), ..Default::default() };
-            add_topics(data, [TopicReport { name: "t".into(), counters }]);
+            add_topics(data, [TopicReport { name: "t".into(), counters, used_ms: 0 }]);
             let (requests, stages) =
                 (latency.count(), vec![(Stage::Total, latency.clone().into())]);
             data.server.apis =
@@ -403,7 +409,7 @@ fn a_share_lag_needs_the_stored_position_and_an_in_sync_replica() {
         let stored = [("a", 0, 3), ("b", 0, 8), ("b", 1, 1), ("far", 0, 1), ("unstarted", 0, -1)];
         data.share_offsets.listed = stored.map(|it| share_offset(it.0, it.1, it.2)).into();
         let deleted = ShareOffset { topic: Uuid([8; 16]), ..share_offset("a", 0, 0) };
-        data.share_offsets.listed.push_back(deleted);
+        data.share_offsets.listed.push(deleted);
     });
     let metrics = body("/metrics", &sample, &History::default());
     let series = |name| Vec::from_iter(metrics.lines().filter_map(|it| it.strip_prefix(name)));
@@ -477,6 +483,7 @@ fn only_topics_with_share_requests_get_their_series() {
         let topic = |(name, share_fetch_requests): (&str, u64)| TopicReport {
             name: name.into(),
             counters: TopicCounters { share_fetch_requests, ..Default::default() },
+            used_ms: 0,
         };
         add_topics(data, [("jobs", 2), ("t", 0)].map(topic));
     });
@@ -543,20 +550,31 @@ fn the_limits_on_series_omit_the_least_useful() {
     let sample = sample(1, |data| {
         let topic = |name: String, bytes_in| {
             let counters = TopicCounters { bytes_in, ..TopicCounters::default() };
-            TopicReport { name: name.into(), counters }
+            TopicReport { name: name.into(), counters, used_ms: 0 }
         };
         let quiet = (0..TOPICS_MAX).map(|index| topic(index.to_string(), 1));
-        add_topics(data, quiet.chain([topic("z".into(), 100)]));
+        let live = TopicReport { used_ms: i64::MAX, ..topic("y".into(), 0) };
+        let quiet = quiet.map(|it| TopicReport { used_ms: i64::MIN, ..it });
+        add_topics(data, quiet.chain([live, topic("z".into(), 100)]));
         data.partitions = (0..PARTITIONS_MAX as i32).map(replica).collect();
         data.partitions.push(PartitionReport { in_sync_replicas: 1, ..replica(99_999) });
         data.groups.listed = (0..GROUPS_MAX).map(|id| group(&format!("{id}"), 0..5)).collect();
-        data.groups.listed.push(GroupReport { is_idle: false, ..group("z", 0..1) });
+        let name = TopicPartition { topic: "y".into(), ..replica(0).name };
+        data.partitions.push(PartitionReport { name, size_bytes: 1, ..replica(0) });
+        data.groups.listed.iter_mut().for_each(|it| it.idleness = Idleness::since(0, 0));
+        data.groups.listed.push(GroupReport { idleness: Idleness::IN_USE, ..group("z", 0..1) });
+        let abandoned = (0..SHARE_PARTITIONS_MAX as i32).map(|it| share_offset("a", it, 1));
+        let live = ShareOffset { idleness: Idleness::since(0, 0), ..share_offset("y", 0, 10) };
+        data.share_offsets.listed = abandoned.chain([live]).collect();
     });
     assert_lines(
         &body("/metrics", &sample, &History::default()),
         &[
             r#"kafka_server_brokertopicmetrics_bytesin_total{topic="z"} 100"#,
+            r#"kafka_server_brokertopicmetrics_bytesin_total{topic="y"} 0"#,
             r#"kafka_log_log_size{topic="t",partition="99999"} 100"#,
+            r#"kafka_log_log_size{topic="y",partition="0"} 1"#,
+            r#"corelane_share_group_progress_offset{group="y",topic="t",partition="0"} 10"#,
             r#"corelane_consumer_group_committed_offset{group="z",topic="t",partition="0"} 4"#,
         ],
     );
@@ -566,7 +584,7 @@ fn the_limits_on_series_omit_the_least_useful() {
 fn series_and_lists_are_bounded() {
     let sample = sample(1, |data| {
         let counters = TopicCounters { messages_in: 1, ..TopicCounters::default() };
-        let topic = |index| TopicReport { name: format!("{index}").into(), counters };
+        let topic = |index| TopicReport { name: format!("{index}").into(), counters, used_ms: 0 };
         add_topics(data, (0..TOPICS_MAX + 1).map(topic));
         data.partitions = (0..PARTITIONS_MAX as i32 + 2).map(replica).collect();
         data.groups.listed = (0..GROUPS_MAX + 3).map(|id| group(&format!("{id}"), 0..5)).collect();

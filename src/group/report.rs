@@ -2,7 +2,7 @@
 
 use base::{Offset, PartitionIndex};
 use protocol::Str;
-use telemetry::{CommittedOffset, GroupCounters, GroupReport, Groups};
+use telemetry::{CommittedOffset, GroupCounters, GroupReport, Groups, Idleness};
 
 use crate::classic::CLASSIC;
 use crate::classic::group::Group;
@@ -16,13 +16,8 @@ const GROUPS_MAX: usize = 2_000;
 const OFFSETS_MAX: usize = 20_000;
 /// The cost of listing a group, in offsets.
 const GROUP_COST: usize = 8;
-/// How many groups or members are visited for the cost of one offset.
+/// How many groups, members or commit times are visited for the cost of listing one offset.
 const VISITS_PER_OFFSET: usize = 4;
-
-/// A group without members is idle this long after its last commit. Flink, for one, only commits.
-const IDLE_MS: i64 = 3_600_000;
-/// How many of a group's offsets are searched for a recent commit.
-const SAMPLED_OFFSETS: usize = 16;
 
 /// How far the groups of one coordinator are reported.
 #[derive(Debug, Default)]
@@ -78,16 +73,18 @@ impl GroupCoordinator {
                 Some(group) => self.classic_summary(group),
                 None => summary(self.groups.find_committed(id)?),
             };
-            let is_idle = members == 0 && !self.has_recent_commit(now_ms, id);
-            let group = self.describe(id, (kind, state, members), is_idle, budget, report);
+            let (idleness, visits) = self.idleness(now_ms, id, members);
+            *budget = budget.saturating_sub(visits / VISITS_PER_OFFSET);
             *report.counts.entry((kind, state)).or_default() += 1;
+            let place = (idleness, report.listed.len());
+            let group = self.describe(id, (kind, state, members), place, budget, report);
             report.listed.push(group);
             position.last_listed = Some(id.clone());
         }
         self.count_unlisted(now_ms, position, budget, report)
     }
 
-    /// Counts the groups beyond the limit. One that is in use takes the place of an idle one.
+    /// Counts the groups beyond the limit. Each takes the place of an idler one.
     fn count_unlisted(
         &self,
         now_ms: i64,
@@ -107,14 +104,16 @@ impl GroupCoordinator {
                 (visits, last) = (visits.saturating_sub(1 + members), Some(id));
                 *report.counts.entry((kind, state)).or_default() += 1;
                 report.omitted += 1;
-                let Some(place) = first_idle(report) else { continue };
-                if members == 0 && !self.has_recent_commit(now_ms, id) {
-                    visits = visits.saturating_sub(VISITS_PER_OFFSET);
+                let Some(&(idlest, place)) = report.idle_groups.last() else { continue };
+                let (idleness, cost) = self.idleness(now_ms, id, members);
+                visits = visits.saturating_sub(cost);
+                if idleness >= idlest {
                     continue;
                 }
+                report.idle_groups.remove(&(idlest, place));
                 drop_offsets(report, place);
-                let mut left = visits / VISITS_PER_OFFSET;
-                let group = self.describe(id, (kind, state, members), false, &mut left, report);
+                let (summary, mut left) = ((kind, state, members), visits / VISITS_PER_OFFSET);
+                let group = self.describe(id, summary, (idleness, place), &mut left, report);
                 (report.listed[place], visits) = (group, left * VISITS_PER_OFFSET);
             }
         }
@@ -122,23 +121,36 @@ impl GroupCoordinator {
         None
     }
 
-    fn has_recent_commit(&self, now_ms: i64, id: &str) -> bool {
-        let offsets = self.offsets.store().of(id).into_iter().flat_map(|it| it.iter());
-        offsets.take(SAMPLED_OFFSETS).any(|(_, it)| it.commit_timestamp_ms > now_ms - IDLE_MS)
+    /// Also returns how many offsets it has visited.
+    fn idleness(&self, now_ms: i64, id: &str, members: usize) -> (Idleness, usize) {
+        if members > 0 {
+            return (Idleness::IN_USE, 0);
+        }
+        let Some(offsets) = self.offsets.store().of(id) else { return (Idleness::UNUSED, 0) };
+        let last_ms = offsets.values().map(|it| it.commit_timestamp_ms).max();
+        (last_ms.map_or(Idleness::UNUSED, |it| Idleness::since(it, now_ms)), offsets.len())
     }
 
+    /// The caller lists the group at `index`.
     fn describe(
         &self,
         id: &Str,
         (kind, state, members): Summary,
-        is_idle: bool,
+        (idleness, index): (Idleness, usize),
         budget: &mut usize,
         report: &mut Groups,
     ) -> GroupReport {
-        let offsets = self.report_offsets(id, is_idle, budget, report);
+        let offsets = self.report_offsets(id, idleness, budget, report);
         *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
         let members = u32::try_from(members).unwrap_or(u32::MAX);
-        GroupReport { id: id.clone(), kind, state, members, is_idle, offsets }
+        let group = GroupReport { id: id.clone(), kind, state, members, idleness, offsets };
+        if idleness != Idleness::IN_USE {
+            report.idle_groups.insert((idleness, index));
+            if !group.offsets.is_empty() {
+                report.idle_offsets[usize::from(group.is_share())].insert((idleness, index));
+            }
+        }
+        group
     }
 
     /// The groups of one of [`TYPES`]. The index after those stands for the classic groups.
@@ -166,7 +178,7 @@ impl GroupCoordinator {
     fn report_offsets(
         &self,
         id: &str,
-        is_idle: bool,
+        idleness: Idleness,
         budget: &mut usize,
         report: &mut Groups,
     ) -> Vec<CommittedOffset> {
@@ -175,13 +187,12 @@ impl GroupCoordinator {
             *budget = budget.saturating_sub(topics.len());
             let count = topics.values().map(|(_, indexes)| indexes.len()).sum();
             let each = topics.values().flat_map(|it| it.1.iter().map(|index| (&it.0, *index, -1)));
+            make_room(report, true, idleness, count);
             let listed = &mut report.share_partitions_listed;
             return all_or_none(count, each, budget, listed).unwrap_or_default();
         }
         let Some(offsets) = self.offsets.store().of(id) else { return Vec::new() };
-        if !is_idle && offsets.len() <= OFFSETS_MAX {
-            make_room(report, offsets.len());
-        }
+        make_room(report, false, idleness, offsets.len());
         let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
         let listed = all_or_none(offsets.len(), each, budget, &mut report.offsets_listed);
         report.offsets_omitted += if listed.is_none() { offsets.len() as u64 } else { 0 };
@@ -193,23 +204,17 @@ fn summary(group: &dyn AnyGroup) -> Summary {
     (group.kind(), group.state(), group.size())
 }
 
-/// The index of the first idle group that is listed.
-fn first_idle(report: &mut Groups) -> Option<usize> {
-    while !report.listed.get(report.idle_groups_from)?.is_idle {
-        report.idle_groups_from += 1;
-    }
-    Some(report.idle_groups_from)
-}
-
-/// Drops the offsets of idle groups until `count` others fit.
-fn make_room(report: &mut Groups, count: usize) {
-    while report.offsets_listed + count > OFFSETS_MAX
-        && let Some(group) = report.listed.get(report.idle_offsets_from)
+/// Drops the offsets or share partitions of idler groups until `count` others fit.
+fn make_room(report: &mut Groups, is_share: bool, idleness: Idleness, count: usize) {
+    let listed =
+        |it: &Groups| if is_share { it.share_partitions_listed } else { it.offsets_listed };
+    while count <= OFFSETS_MAX
+        && listed(report) + count > OFFSETS_MAX
+        && let Some(&(idlest, index)) = report.idle_offsets[usize::from(is_share)].last()
+        && idlest > idleness
     {
-        if group.is_idle && !group.is_share() {
-            report.offsets_omitted += drop_offsets(report, report.idle_offsets_from) as u64;
-        }
-        report.idle_offsets_from += 1;
+        let dropped = drop_offsets(report, index);
+        report.offsets_omitted += if is_share { 0 } else { dropped as u64 };
     }
 }
 
@@ -217,6 +222,7 @@ fn make_room(report: &mut Groups, count: usize) {
 fn drop_offsets(report: &mut Groups, index: usize) -> usize {
     let group = &mut report.listed[index];
     let count = std::mem::take(&mut group.offsets).len();
+    report.idle_offsets[usize::from(group.is_share())].remove(&(group.idleness, index));
     match group.is_share() {
         true => report.share_partitions_listed -= count,
         false => report.offsets_listed -= count,

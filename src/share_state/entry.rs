@@ -46,6 +46,8 @@ pub(crate) struct Entry {
     pub(crate) updates_since_snapshot: u32,
     /// No record below this offset is needed to load the entry.
     pub(crate) needed_from: Offset,
+    /// When a request last changed it. An update has no time, so a load finds that of its snapshot.
+    pub(crate) used_ms: i64,
 }
 
 impl Change {
@@ -63,7 +65,8 @@ impl Change {
         };
         let seen = previous.map_or(LeaderEpoch::NONE, |entry| entry.leader_epoch_max);
         let leader_epoch_max = seen.max(current.state.leader_epoch);
-        Some(Entry { current, leader_epoch_max, updates_since_snapshot, needed_from })
+        let used_ms = previous.map_or(0, |entry| entry.used_ms).max(current.created_ms);
+        Some(Entry { current, leader_epoch_max, updates_since_snapshot, needed_from, used_ms })
     }
 }
 

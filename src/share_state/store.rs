@@ -53,7 +53,10 @@ impl Store {
             // The request's group id would keep its receive buffer alive.
             None => (ShareKey { group: (*key.group).into(), ..*key }, None),
         };
-        let next = change.apply(previous, turn.high_watermark());
+        let mut next = change.apply(previous, turn.high_watermark());
+        if let Some(updated) = next.as_mut().filter(|it| it.updates_since_snapshot > 0) {
+            updated.used_ms = turn.now.wall_ms;
+        }
         if let (Some(previous), Some(next)) = (previous, &next) {
             previous.debug_assert_successor(next);
         }

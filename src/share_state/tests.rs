@@ -331,21 +331,29 @@ fn positions_are_reported_in_slices_up_to_a_limit() {
         harness.call(partition, initialize(1, start)).unwrap();
     }
     harness.call(0, write((1, 0), 12, 3, &[batch(13, 15, 2, 1)])).unwrap();
-    let report = |mut offsets: ShareOffsets| {
+    let report = |harness: &Harness, mut offsets: ShareOffsets| {
         let (mut position, mut slices) = (Some(ReportPosition::default()), 0);
         while let Some(from) = position {
-            position = harness.coordinator.machine().report(from, &mut 1, &mut offsets);
+            let machine = harness.coordinator.machine();
+            position = machine.report(harness.now.wall_ms, from, &mut 1, &mut offsets);
             slices += 1;
         }
         (offsets, slices)
     };
-    let (all, slices) = report(ShareOffsets::default());
+    let (all, slices) = report(&harness, ShareOffsets::default());
     let rows = Vec::from_iter(all.listed.iter().map(|it| (it.partition.0, it.progress.0)));
-    assert_eq!((rows, all.omitted, slices), (vec![(2, 7), (0, 15), (1, -1)], 0, 3));
+    assert_eq!((rows, all.omitted, slices), (vec![(0, 15), (1, -1), (2, 7)], 0, 3));
     let (full, _) =
-        report(ShareOffsets { listed: vec![all.listed[2].clone(); 20_000].into(), omitted: 0 });
+        report(&harness, ShareOffsets { listed: vec![all.listed[1].clone(); 20_000], omitted: 0 });
     assert_eq!((full.listed.len(), full.omitted), (20_000, 3));
     assert_eq!(full.listed.iter().filter(|it| it.progress.0 > 0).count(), 2);
+
+    harness.advance(10_000);
+    harness.call(0, write((1, 0), 16, 0, &[])).unwrap();
+    let abandoned = report(&harness, ShareOffsets::default()).0.listed[2].clone();
+    let (full, _) = report(&harness, ShareOffsets { listed: vec![abandoned; 20_000], omitted: 0 });
+    let live = full.listed.iter().find(|it| it.progress.0 == 16).expect("it is listed");
+    assert_eq!(full.listed.iter().filter(|it| it.idleness > live.idleness).count(), 19_999);
 }
 
 #[test]

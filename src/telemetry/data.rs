@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::{
-    Duration, NodeId, Offset, PartitionIndex, ProducerId, ShardId, SortedMap, TopicId,
+    Duration, NodeId, Offset, PartitionIndex, ProducerId, ShardId, SortedMap, SortedSet, TopicId,
     TopicPartition,
 };
 use metadata::SharedMap;
 use protocol::Str;
 
 use crate::summable::summable;
-use crate::{QuotaReport, ServerReport, TieringReport};
+use crate::{Idleness, QuotaReport, ServerReport, TieringReport};
 
 /// The state of one data shard. Its lists are bounded, and what they omit is counted.
 #[derive(Clone, Debug, Default)]
@@ -198,6 +198,8 @@ pub struct TopicReport {
     pub name: Arc<str>,
     /// Its counters.
     pub counters: TopicCounters,
+    /// When it last had traffic, in milliseconds since 1970, or 0.
+    pub used_ms: i64,
 }
 
 summable! {
@@ -351,10 +353,10 @@ pub struct Groups {
     pub share_partitions_listed: usize,
     /// The offsets of listed groups that did not fit. Such a group lists none.
     pub offsets_omitted: u64,
-    /// No idle group is in `listed` before this index.
-    pub idle_groups_from: usize,
-    /// No idle group has offsets in `listed` before this index.
-    pub idle_offsets_from: usize,
+    /// The indexes of the listed groups without members. The last one gives way first.
+    pub idle_groups: SortedSet<(Idleness, usize)>,
+    /// Those of them that list offsets, and those that list share partitions.
+    pub idle_offsets: [SortedSet<(Idleness, usize)>; 2],
 }
 
 /// One group.
@@ -368,8 +370,8 @@ pub struct GroupReport {
     pub state: &'static str,
     /// Its number of members.
     pub members: u32,
-    /// Whether it has neither members nor recent commits. Limits omit such groups first.
-    pub is_idle: bool,
+    /// Without members, the time since its last commit. Flink, for one, only commits.
+    pub idleness: Idleness,
     /// Its offsets, topic by topic. Those of a share group only name its partitions and are -1,
     /// because its positions are [`ShareOffset`]s.
     pub offsets: Vec<CommittedOffset>,
@@ -405,8 +407,8 @@ pub struct ShareStateCounts {
 /// The positions that a shard's share coordinators store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareOffsets {
-    /// The share partitions, up to a limit. Those without progress come last.
-    pub listed: VecDeque<ShareOffset>,
+    /// The share partitions, up to a limit.
+    pub listed: Vec<ShareOffset>,
     /// Share partitions beyond the limit.
     pub omitted: u64,
 }
@@ -422,6 +424,8 @@ pub struct ShareOffset {
     pub partition: PartitionIndex,
     /// The start offset plus the records after it that are acknowledged or archived; -1 if unknown.
     pub progress: Offset,
+    /// The time since its leader last read or wrote the state.
+    pub idleness: Idleness,
 }
 
 /// The dead letters of a shard since its start.

@@ -9,6 +9,7 @@
 
 mod balancer;
 mod data;
+mod idleness;
 mod latency;
 mod node;
 mod producer_ids;
@@ -30,6 +31,7 @@ pub use data::{
     ShardLoad, ShareOffset, ShareOffsets, SharePartitionsReport, ShareStateCounts, TopicCounters,
     TopicReport, Transactions,
 };
+pub use idleness::Idleness;
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};
 pub use producer_ids::ProducerIdUsage;

@@ -132,10 +132,13 @@ impl Coordinators {
     /// Adds a slice of the share partitions that have state, as [`Self::report_groups`] does.
     pub fn report_share_offsets(
         &self,
+        now_ms: i64,
         from: ShareCursor,
         report: &mut ShareOffsets,
     ) -> Option<ShareCursor> {
-        report_slice(&self.shares, from, |it, position, budget| it.report(position, budget, report))
+        report_slice(&self.shares, from, |it, position, budget| {
+            it.report(now_ms, position, budget, report)
+        })
     }
 
     /// Adds the totals and the open transactions, which need no slices.

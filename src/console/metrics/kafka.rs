@@ -3,6 +3,7 @@
 //! The MBean `kafka.DOMAIN:type=TYPE,name=NAME` becomes `kafka_domain_type_name`. A meter's
 //! `PerSec` becomes `_total`, and a histogram becomes gauges with a `quantile` label and `_count`.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 
 use base::{Duration, NodeId};
@@ -12,7 +13,7 @@ use telemetry::{
 };
 
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
-use super::{TOPICS_MAX, exported_replicas, most_useful};
+use super::{TOPICS_MAX, exported_replicas, live_topics, most_useful};
 use crate::history::mean;
 use crate::{History, Process, Sample};
 
@@ -134,10 +135,10 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
 
 /// As in Kafka, the series without a label is the sum over all topics.
 fn topics(out: &mut Exposition, sample: &Sample) {
-    let all = sample.node.all_topics();
+    let (all, live) = (sample.node.all_topics(), LazyCell::new(|| live_topics(sample)));
     // Ranking by magnitude keeps similar topics from taking turns.
-    let topics = most_useful(sample.node.topics(), TOPICS_MAX, |(_, it)| {
-        Reverse((it.bytes_in + it.bytes_out).checked_ilog10())
+    let topics = most_useful(sample.node.topics(), TOPICS_MAX, |(name, it)| {
+        (!live.contains(name), Reverse((it.bytes_in + it.bytes_out).checked_ilog10()))
     });
     let full_name = |name| format!("kafka_server_brokertopicmetrics_{name}_total");
     let definitions = TOPIC.map(|it| (it, 0)).into_iter().chain(SHARE_TOPIC.map(|it| (it, 1)));

@@ -12,9 +12,10 @@ mod quotas;
 mod share;
 mod tiering;
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 
-use base::CompactSort as _;
+use base::{CompactSort as _, SortedSet};
 use telemetry::{GroupReport, PartitionReport};
 
 use self::exposition::Exposition;
@@ -28,6 +29,8 @@ pub(crate) const PARTITIONS_MAX: usize = 20_000;
 pub(crate) const GROUPS_MAX: usize = 5_000;
 pub(crate) const OFFSETS_MAX: usize = 20_000;
 pub(crate) const SHARE_PARTITIONS_MAX: usize = 20_000;
+/// A topic without traffic for this long gives way to those with traffic.
+const TOPIC_IDLE_MS: i64 = 3_600_000;
 
 /// The `limit` items with the lowest rank. Equal ones keep their order, which is by name, so the
 /// choice is stable between scrapes.
@@ -44,19 +47,27 @@ fn most_useful<T, R: Ord>(
     items
 }
 
-/// Leaders that lack replicas come first, then replicas that have had records, leaders first.
-/// Among those, only the magnitude of the size counts, so that the choice rarely changes.
+fn live_topics(sample: &Sample) -> SortedSet<&str> {
+    let topics = sample.node.data.iter().flat_map(|shard| shard.topics.values());
+    topics.filter(|it| it.used_ms > sample.wall_ms - TOPIC_IDLE_MS).map(|it| &*it.name).collect()
+}
+
+/// Leaders that lack replicas come first, then replicas that have had records, leaders first, and
+/// then those of live topics. Only the magnitude of the size counts, so the choice rarely changes.
 fn exported_replicas(sample: &Sample) -> Vec<&PartitionReport> {
+    let live = LazyCell::new(|| live_topics(sample));
     most_useful(sample.replicas().into_values(), PARTITIONS_MAX, |it| {
-        let size = Reverse(it.size_bytes.checked_ilog10());
-        (it.in_sync_replicas >= it.replicas, it.end_offset.0 == 0, !it.is_leader, size)
+        let usage = (!live.contains(&*it.name.topic), Reverse(it.size_bytes.checked_ilog10()));
+        (it.in_sync_replicas >= it.replicas, it.end_offset.0 == 0, !it.is_leader, usage)
     })
 }
 
-/// Idle groups come last, also below the limit, because their offsets are omitted first too.
+/// The idlest groups come last, also below the limit, because their offsets are omitted first too.
 fn exported_groups(sample: &Sample) -> Vec<&GroupReport> {
-    let (idle, used): (Vec<_>, Vec<_>) = sample.groups().into_values().partition(|it| it.is_idle);
-    used.into_iter().chain(idle).take(GROUPS_MAX).collect()
+    let mut groups = Vec::from_iter(sample.groups().into_values());
+    groups.compact_sort_by_key(|it| it.idleness);
+    groups.truncate(GROUPS_MAX);
+    groups
 }
 
 /// Removes the groups whose series do not all fit into `limit`, so that no group's sum is too low.

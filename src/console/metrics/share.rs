@@ -1,7 +1,7 @@
 //! The metrics of share sessions and share partitions, and the lag of share groups.
 
 use base::{CompactSort as _, Offset, PartitionIndex, SortedMap};
-use telemetry::{LedSharePartition, SharePartitionsReport};
+use telemetry::{Idleness, LedSharePartition, SharePartitionsReport};
 
 use super::exposition::{Definition, Exposition, Labels, labels};
 use super::{SHARE_PARTITIONS_MAX, most_useful, retain_whole};
@@ -75,14 +75,28 @@ fn led(out: &mut Exposition, sample: &Sample) -> u64 {
     unlisted + (by_name.len() - exported.len()) as u64
 }
 
-/// Returns how many share partitions it omits. The groups with a lag are kept longest, and then
-/// those with progress.
+/// That of each share group. Its members count only if this node also coordinates the group.
+fn idleness(sample: &Sample) -> SortedMap<&str, Idleness> {
+    let mut groups = SortedMap::new();
+    for shard in &sample.node.data {
+        let stored = shard.share_offsets.listed.iter().map(|it| (&*it.group, it.idleness));
+        let coordinated = shard.groups.listed.iter().map(|it| (&*it.id, it.idleness));
+        for (id, idleness) in stored.chain(coordinated) {
+            let least = groups.entry(id).or_insert(idleness);
+            *least = idleness.min(*least);
+        }
+    }
+    groups
+}
+
+/// Returns how many share partitions it omits. The least idle groups are kept longest, among those
+/// the ones with a lag, and then the ones with progress.
 fn lag(out: &mut Exposition, sample: &Sample) -> u64 {
-    let lag_of = sample.node.lag(sample.identity.node_id);
+    let (lag_of, idleness) = (sample.node.lag(sample.identity.node_id), idleness(sample));
     let ranked = sample.share_positions().into_iter().map(|(id, positions)| {
         let known = || positions.iter().filter(|(_, offset)| offset.0 >= 0);
         let lags = known().any(|(&(topic, partition), at)| lag_of(topic, partition, *at) > Some(0));
-        ((!lags, known().all(|(_, at)| at.0 == 0), id), positions)
+        ((idleness.get(id), !lags, known().all(|(_, at)| at.0 == 0), id), positions)
     });
     let ranked = SortedMap::from_iter(ranked).into_iter();
     let mut groups = Vec::from_iter(ranked.map(|((.., id), positions)| (id, positions)));

@@ -1,6 +1,6 @@
 //! The groups in a shard's report.
 
-use telemetry::{GroupCounters, GroupReport, Groups};
+use telemetry::{GroupCounters, GroupReport, Groups, Idleness};
 
 use super::*;
 
@@ -21,9 +21,8 @@ pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Group
 
 /// A report that has room for so many further groups.
 pub(super) fn with_room(groups: usize) -> Groups {
-    let (id, offsets) = (Str::new(), Vec::new());
-    let other =
-        GroupReport { id, kind: "classic", state: "Empty", members: 0, is_idle: false, offsets };
+    let (id, idleness, offsets) = (Str::new(), Idleness::IN_USE, Vec::new());
+    let other = GroupReport { id, kind: "classic", state: "Empty", members: 0, idleness, offsets };
     Groups { listed: vec![other; 2_000 - groups], ..Groups::default() }
 }
 
@@ -79,9 +78,26 @@ fn idle_groups_give_way_to_those_with_members_or_recent_commits() {
         Vec::from_iter(own.map(|it| format!("{}{}", it.id, it.offsets.len()))).join(" ")
     };
     let (groups, _) = report(&world, 1, with_room(2));
-    assert_eq!((&*listed(&groups), groups.omitted, groups.offsets_listed), ("c2 e0", 3, 2));
+    assert_eq!((&*listed(&groups), groups.omitted, groups.offsets_listed), ("e0 c2", 3, 2));
     let (groups, _) = report(&world, 1, Groups { offsets_listed: 19_997, ..Groups::default() });
-    assert_eq!((&*listed(&groups), groups.offsets_omitted), ("a0 b1 c2 d0 e0", 2));
+    assert_eq!((&*listed(&groups), groups.offsets_omitted), ("a1 b0 c2 d0 e0", 2));
+}
+
+#[test]
+fn a_group_that_was_just_abandoned_gives_way_to_one_with_members_or_a_later_commit() {
+    let mut world = world();
+    for id in ["a", "b", "c", "d"] {
+        world.round_trip(8, commit(id, "", -1, &[(TOPIC, 0, 5)]));
+    }
+    world.advance_ms(10_000);
+    world.round_trip(8, commit("c", "", -1, &[(TOPIC, 1, 5)]));
+    world.stable_group("d");
+    for (room, expected) in [(1, "d"), (3, "cd"), (4, "acd")] {
+        let nearly_full = Groups { offsets_listed: 20_000 - room, ..Groups::default() };
+        let listed = report(&world, 1, nearly_full).0.listed;
+        let ids = listed.iter().filter(|it| !it.offsets.is_empty()).map(|it| &*it.id);
+        assert_eq!(String::from_iter(ids), expected);
+    }
 }
 
 #[test]

@@ -433,7 +433,7 @@ fn unlisted_groups_of_all_types_are_counted_once_in_slices() {
         let group_id = format!("{index}-consumer").into();
         send(&mut world, Request { group_id, ..request("m", 0, &[]) });
     }
-    for (room, slices) in [(0, 15), (3, 17), (40, 40)] {
+    for (room, slices) in [(0, 15), (3, 18), (40, 40)] {
         let (groups, taken) = report::report(&world, 1, report::with_room(room));
         let expected = [(("classic", "Empty"), 20), (("consumer", "Stable"), 20)];
         assert_eq!(groups.counts, SortedMap::from(expected));
