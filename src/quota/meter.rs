@@ -34,8 +34,8 @@ impl Default for Window {
     }
 }
 
-/// A [`Burst::Window`] that starts with its first usage. Only the usage within the window can be
-/// owed (decision 0029).
+/// A [`Burst::Window`] that starts with its first usage. The usage within the window limits its
+/// debt (decision 0029).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Meter {
     rate: Option<RateMeter>,
@@ -81,9 +81,10 @@ impl Meter {
             // A refund can be in a later slot than its usage.
             let used = self.slots.iter().sum::<f64>().max(0.0);
             if let Some(meter) = &mut self.rate {
-                // Kafka charges what exceeds a burst. A debt of up to a burst keeps the rate steady.
+                // Kafka charges what exceeds a burst. A smaller debt keeps the rate steady, so it
+                // stays while clients use half of their quota, and fades with their usage.
                 let burst = meter.rate().unwrap_or(0.0) * self.window.burst.as_secs_f64();
-                meter.cap_debt(self.slot_end, (used - burst).max(used.min(burst)));
+                meter.cap_debt(self.slot_end, (used - burst).max(burst.min(2.0 * used)));
             }
             let length = (self.window.burst + self.window.sample) / SLOTS as u32;
             self.slot_end = self.slot_end + length;
@@ -165,7 +166,7 @@ mod tests {
         for second in (0..700).map(f64::from) {
             let amount = if second < 600.0 { 10.0 } else { 0.25 };
             let delays = (delay_after(&mut meter, second, amount), kafka.record(second, amount));
-            let limit = if second < 615.0 { delays.1.max(10.0 + amount) } else { 0.0 };
+            let limit = if second < 620.0 { delays.1.max(10.0 + amount) } else { 0.0 };
             assert!((delays.1 - 1.0..=limit).contains(&delays.0), "{second}: {delays:?}");
         }
     }
