@@ -1,6 +1,7 @@
 //! Open files: reads, writes and page cache residency checks.
 
 mod locks;
+mod page_counts;
 mod readahead;
 
 use std::cell::Cell;
@@ -21,6 +22,7 @@ use rustix::fs::{fadvise, fallocate, fcntl_setfl, fdatasync, fstatfs};
 
 pub use self::locks::LockTable;
 use self::locks::{Call, FileLocks};
+use self::page_counts::{OVERLAYFS, PageCounts};
 pub use self::readahead::REQUEST_BYTES;
 use crate::error::{checked, is_shortage, retry};
 use crate::pool::JobQueue;
@@ -29,8 +31,6 @@ use crate::pool::JobQueue;
 const IOV_MAX: usize = 1024;
 /// Writes of up to this many parts use a short array, to avoid initialising those 16 KB.
 const IOV_SHORT: usize = 32;
-/// The number of the system call `cachestat`, the same on every architecture.
-const SYS_CACHESTAT: libc::c_long = 451;
 /// A page of the page cache, in bytes: 4 KiB on x86-64, up to 64 KiB on other architectures.
 pub(crate) static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
     // SAFETY: the call takes and returns a number.
@@ -65,6 +65,7 @@ pub struct OpenFile {
     file: ManuallyDrop<File>,
     writable: bool,
     is_remote: bool,
+    is_on_overlayfs: bool,
     is_write_through: bool,
     is_uncached: bool,
     locks: FileLocks,
@@ -89,13 +90,6 @@ pub enum Residency {
     Locked,
     /// The kernel cannot report it on this file system.
     Unknown,
-}
-
-/// What `cachestat` reports for a range.
-#[derive(Clone, Copy)]
-struct PageCounts {
-    cached: u64,
-    dirty: u64,
 }
 
 impl OpenFile {
@@ -123,6 +117,7 @@ impl OpenFile {
             file,
             writable,
             is_remote,
+            is_on_overlayfs: file_system == Some(OVERLAYFS),
             is_write_through: false,
             is_uncached: false,
             locks: FileLocks::new(file_system),
@@ -506,19 +501,6 @@ impl OpenFile {
         let mut probes =
             [position].into_iter().chain(between).chain((length > 1).then_some(end - 1));
         probes.find_map(probe).unwrap_or(Residency::Resident)
-    }
-
-    fn page_counts(&self, position: u64, length: u64) -> io::Result<PageCounts> {
-        let range = [position, length];
-        // Cached, dirty, under writeback, evicted and recently evicted pages.
-        let mut counts = [0_u64; 5];
-        // SAFETY: both arrays have the layout of the call's structures and outlive it.
-        let result = unsafe {
-            let counts = counts.as_mut_ptr();
-            libc::syscall(SYS_CACHESTAT, self.file.as_raw_fd(), range.as_ptr(), counts, 0)
-        };
-        checked(result as isize)?;
-        Ok(PageCounts { cached: counts[0], dirty: counts[1] })
     }
 
     /// Checks that the file is open for writing.

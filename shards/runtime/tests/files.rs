@@ -417,6 +417,26 @@ fn small_disk_fills() {
 }
 
 #[test]
+fn cached_and_cold_ranges_are_told_apart_on_overlayfs() {
+    let (mut shell, dir) = (Command::new("unshare"), disk_dir());
+    shell.args(["--map-root-user", "--mount", "sh"]).env("TEST_DIR", dir.path());
+    let mount = r#"(cd "$TEST_DIR" && mkdir lower upper work merged &&
+        mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none merged)"#;
+    fixture::in_shell(shell, mount, "residency_on_overlayfs");
+}
+
+#[test]
+#[ignore = "run in a mount namespace by the test above"]
+fn residency_on_overlayfs() {
+    let path = PathBuf::from(std::env::var_os("TEST_DIR").expect("given")).join("merged/a.log");
+    let file = uring::OpenFile::open(&path, true, &Default::default()).expect("opens");
+    file.write(&[vec![1; 1 << 20].into()], 0).expect("writes");
+    file.truncate(64 << 20).expect("grows");
+    assert_eq!(file.residency(5_000, (1 << 20) - 5_000), uring::Residency::Resident);
+    assert_eq!(file.residency(5_000, 32 << 20), uring::Residency::Cold);
+}
+
+#[test]
 fn a_cold_file_is_read_by_a_disk_thread_and_later_effects_do_not_overtake() {
     const LENGTH: usize = 8 << 20;
     let (disk, dir) = (Disk::start(), disk_dir());
