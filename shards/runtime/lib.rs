@@ -8,6 +8,7 @@
 //! absent: anything specific to Kafka, and `unsafe`.
 
 mod affinity;
+mod backend_choice;
 mod clock;
 mod connection;
 mod context;

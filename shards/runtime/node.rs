@@ -7,9 +7,10 @@ use std::thread::JoinHandle;
 
 use base::{CompactSort, Duration, SharedMemory};
 use io_api::{Machine, ShardId};
-use uring::{Backend, Ring, Signals, ThreadPool, WakeReason};
+use uring::{Ring, Signals, ThreadPool, WakeReason};
 
 use crate::affinity::{Affinity, neighbours, run_on};
+use crate::backend_choice::BackendChoice;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
 use crate::current_shard::as_shard;
@@ -57,16 +58,15 @@ pub struct Node {
 /// What each event loop thread starts with.
 #[derive(Clone)]
 struct Launch {
-    backend: Backend,
-    rings: usize,
+    backend: Arc<BackendChoice>,
     /// The CPUs of all pinned threads.
     cpus: Vec<usize>,
     settings: Settings,
     shared: Arc<Shared>,
     disks: Arc<Disks>,
-    /// The threads wait for this. Near the task limit, their disk threads would leave no room for
-    /// the last of them.
-    all_spawned: Arc<OnceLock<()>>,
+    /// Whether all threads have started. They wait for it, because near the task limit their disk
+    /// threads would leave no room for the last of them.
+    all_spawned: Arc<OnceLock<bool>>,
 }
 
 /// The least and the most threads for disks and name lookups in a node with `shards` machines.
@@ -108,11 +108,6 @@ impl Node {
         // The probe warns if the limit stays low.
         let _ = uring::raise_open_files_limit();
         let probe = uring::probe(spec.settings.backend, spec.threads.len())?;
-        let backend = probe.backend;
-        match &probe.fallback_cause {
-            Some(cause) => tracing::warn!(%backend, %cause, "falling back to another I/O backend"),
-            None => tracing::info!(%backend, "selected the I/O backend"),
-        }
         for message in &probe.advice {
             tracing::warn!("{message}");
         }
@@ -135,7 +130,8 @@ impl Node {
         let links = build_links(&shards, &settings);
         let cpus = threads.iter().filter_map(|thread| thread.core).collect();
         let (rings, all_spawned) = (threads.len(), Arc::default());
-        let launch = Launch { backend, rings, cpus, settings, shared, disks, all_spawned };
+        let backend = Arc::new(BackendChoice::new(settings.backend, &probe, rings));
+        let launch = Launch { backend, cpus, settings, shared, disks, all_spawned };
         let threads = launch.spawn_all(threads.into_iter().zip(links));
         let is_complete = threads.len() == rings;
         let node = Self { shared: launch.shared, threads, disks: launch.disks, _lookups: pool };
@@ -207,7 +203,7 @@ impl Launch {
             spawned.map_err(|error| self.shared.fail(error)).ok()
         };
         let handles = threads.map_while(spawn).collect();
-        self.all_spawned.get_or_init(|| ());
+        self.all_spawned.get_or_init(|| self.shared.failure().is_none());
         handles
     }
 
@@ -231,7 +227,9 @@ impl Launch {
         let (this, name, cpu) = (self.clone(), spec.name.clone(), spec.core);
         let builder = std::thread::Builder::new().name(name.clone());
         let run = move || {
-            this.all_spawned.wait();
+            if !this.all_spawned.wait() {
+                return;
+            }
             let error = match catch_unwind(AssertUnwindSafe(|| this.thread_main(spec, links))) {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
@@ -268,16 +266,7 @@ impl Launch {
             let (shared, disks) = (Arc::clone(shared), Arc::clone(disks));
             Core::new(machines, ring, links, settings, shared, disks).run(affinity).await
         };
-        Ring::run(self.backend, self.rings, cpu, body).flatten().map_err(|error| {
-            let remedy = match error.kind() {
-                std::io::ErrorKind::OutOfMemory => {
-                    "; all processes of the user share the locked memory limit, so raise it with \
-                     `ulimit -l` or LimitMEMLOCK, or set corelane.io.backend=epoll"
-                }
-                _ => "",
-            };
-            RunError::Ring { cause: format!("{error}{remedy}") }
-        })
+        self.backend.run(cpu, body).map_err(|cause| RunError::Ring { cause })
     }
 }
 

@@ -127,20 +127,24 @@ impl<U: Copy> Ring<U> {
     /// The kernel lacks the backend or does not permit it. [`crate::probe`] explains why. A ring
     /// on glommio exists only inside [`Ring::run`].
     pub fn with_backend(backend: Backend) -> io::Result<Self> {
-        Self::with_size(backend, RingSize::of_each(1))
+        Self::one_of(backend, 1)
     }
 
-    fn with_size(backend: Backend, size: RingSize) -> io::Result<Self> {
+    /// Makes the ring of the calling thread. The process has `rings` in all, which share its limit
+    /// of locked memory.
+    ///
+    /// # Errors
+    /// As [`Ring::with_backend`], or `OutOfMemory` if the user's processes have reached that limit.
+    pub fn one_of(backend: Backend, rings: usize) -> io::Result<Self> {
         Ok(Self(match backend {
-            Backend::IoUring => Inner::Native(Box::new(Native::new(size)?)),
+            Backend::IoUring => Inner::Native(Box::new(Native::new(RingSize::of_each(rings))?)),
             Backend::Epoll => Inner::Epoll(Box::new(Epoll::new()?)),
             Backend::Glommio => return Err(io::ErrorKind::Unsupported.into()),
         }))
     }
 
-    /// Makes the ring of the calling thread, and runs `body` with it. The process has `rings` in
-    /// all, which share its limit of locked memory. glommio pins its executor to `cpu`; on the
-    /// other backends, that is left to the caller.
+    /// Makes [one of](Ring::one_of) `rings` rings, and runs `body` with it. glommio pins its
+    /// executor to `cpu`; on the other backends, that is left to the caller.
     ///
     /// # Errors
     /// The backend is unavailable.
@@ -159,10 +163,17 @@ impl<U: Copy> Ring<U> {
             let body = async |ring| body(Self(Inner::Glommio(Box::new(ring)))).await;
             return glommio::run(cpu, body);
         }
-        let ring = Self::with_size(backend, RingSize::of_each(rings))?;
-        match pin!(body(ring)).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(result) => Ok(result),
-            Poll::Pending => panic!("{backend} has no executor"),
+        Ok(Self::one_of(backend, rings)?.drive(body))
+    }
+
+    /// Runs `body` with a ring that needs no executor.
+    ///
+    /// # Panics
+    /// As [`Ring::run`].
+    pub fn drive<R>(self, body: impl AsyncFnOnce(Self) -> R) -> R {
+        match pin!(body(self)).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => panic!("the backend has no executor"),
         }
     }
 

@@ -10,7 +10,7 @@ const OUT_OF_THREADS: &str = "cannot start a disk thread";
 /// Runs a command with these limits. The kernel exempts root, and counts over all processes of a
 /// user, so each test has a user of its own. That user may still access every file.
 fn as_service_user(test: u32, tasks: usize, locked_kib: usize) -> Vec<String> {
-    let user = 50_000 + std::process::id() % 3_000 * 3 + test;
+    let user = 50_000 + std::process::id() % 3_000 * 4 + test;
     let line = format!(
         "prlimit --nproc={tasks} --memlock={} setpriv --reuid={user} --regid={user} --clear-groups \
          --pdeathsig=keep --inh-caps=+dac_override --ambient-caps=+dac_override",
@@ -54,6 +54,19 @@ fn sixty_three_shards_run_on_io_uring_with_300_tasks_and_8_mib_of_locked_memory(
     let mut broker = start(&settings, &as_service_user(0, 300, 8 << 10));
     let log = serve_across_a_restart(&mut broker, 252);
     assert!(!log.contains("task limit"), "{log}");
+}
+
+#[test]
+fn nodes_start_although_they_share_too_little_locked_memory() {
+    if target() == Target::Kafka {
+        return;
+    }
+    // The rings of one node fit. If they count as locked memory, the second node uses epoll.
+    let settings = [("corelane.shards", "31"), ("corelane.io.backend", "auto")];
+    let wrapper = as_service_user(3, 1_000, 1 << 10);
+    let [first, mut second] = [(); 2].map(|()| start(&settings, &wrapper));
+    first.await_log("selected the I/O backend");
+    serve_across_a_restart(&mut second, 31);
 }
 
 #[test]
