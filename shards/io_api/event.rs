@@ -40,6 +40,8 @@ pub enum Event<M> {
         listener: u16,
         /// The client's address.
         peer: SocketAddr,
+        /// The connection uses TLS, so [`Event::Secured`] follows unless it closes first.
+        is_handshaking: bool,
     },
     /// Another shard has moved a connection here. It is read from now on.
     Moved {

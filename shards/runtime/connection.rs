@@ -1,12 +1,14 @@
 //! The driver's state of one connection.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use io_api::Token;
+use io_api::{Instant, Token};
 use uring::{OperationId, Socket};
 
-use crate::sending::{ColdProgress, SendQueue};
+use crate::scratch::Scratch;
+use crate::sending::{ColdProgress, SendBudget, SendQueue, SendStatus};
 use crate::transport::Transport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub(crate) struct Connection {
     pub(crate) fallbacks: Vec<SocketAddr>,
     pub(crate) stage: Stage,
     pub(crate) transport: Transport,
+    /// When the peer must have sent its next messages of the TLS handshake.
+    pub(crate) handshake_due_at: Instant,
     /// The multishot poll for input.
     pub(crate) read_poll: Option<OperationId>,
     /// The socket may have unread input.
@@ -51,6 +55,8 @@ pub(crate) struct Connection {
     pub(crate) cold: ColdProgress,
     pub(crate) sending: SendState,
     pub(crate) is_send_scheduled: bool,
+    /// The socket was full, or its limit on unsent data is raised. The next send adapts that limit.
+    pub(crate) refits_unsent_limit: bool,
 }
 
 impl Connection {
@@ -66,6 +72,7 @@ impl Connection {
             fallbacks: Vec::new(),
             stage,
             transport,
+            handshake_due_at: Instant::FAR_FUTURE,
             read_poll: None,
             readable: false,
             is_peer_closed: false,
@@ -75,11 +82,31 @@ impl Connection {
             cold: ColdProgress::default(),
             sending: SendState::Ready,
             is_send_scheduled: false,
+            refits_unsent_limit: false,
         }
+    }
+
+    /// Sends as much of the queue as the socket and the budget allow.
+    #[inline]
+    pub(crate) fn send(
+        &mut self,
+        scratch: &mut Scratch,
+        budget: &mut SendBudget<'_>,
+    ) -> io::Result<SendStatus> {
+        if self.refits_unsent_limit {
+            self.refits_unsent_limit = self.socket.fit_unsent_limit();
+        }
+        self.queue.send(&self.socket, &mut self.transport, scratch, budget)
     }
 
     pub(crate) fn wants_to_receive(&self) -> bool {
         matches!(self.stage, Stage::Open | Stage::Handshaking(_)) && self.readable && !self.paused
+    }
+
+    /// Whether the TLS handshake waits for the peer, and not for this core or a worker.
+    pub(crate) fn handshake_awaits_peer(&self) -> bool {
+        matches!(self.transport, Transport::Handshaking(_, Some(_)))
+            && (!self.readable || self.sending != SendState::Ready)
     }
 
     pub(crate) fn is_drained(&self) -> bool {

@@ -19,8 +19,9 @@ pub(crate) struct Handshake {
 }
 
 pub(crate) enum Step {
-    /// Continue when the socket is readable, or at once if `has_more`.
-    Read { handshake: Box<Handshake>, has_more: bool },
+    /// Continue when the socket is readable, or at once if `has_more`. If the step `has_sent`
+    /// something, the peer's time to respond begins.
+    Read { handshake: Box<Handshake>, has_more: bool, has_sent: bool },
     /// Continue when the socket is writable.
     Write(Box<Handshake>),
     /// `early` is application data that came with the peer's last message.
@@ -71,9 +72,14 @@ impl Handshake {
                 _ => return Err(error),
             },
         };
+        let has_sent = !stream.is_drained();
         let is_flushed = stream.flush(socket)?;
         self.stream = Some(stream);
-        Ok(if is_flushed { Step::Read { handshake: self, has_more } } else { Step::Write(self) })
+        Ok(if is_flushed {
+            Step::Read { handshake: self, has_more, has_sent }
+        } else {
+            Step::Write(self)
+        })
     }
 
     fn start(&self, context: Option<&Context>) -> io::Result<Box<TlsStream>> {

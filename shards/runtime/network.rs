@@ -317,15 +317,15 @@ impl Network {
         let is_handshaking = transport.is_handshaking();
         let connection = Connection::new(socket, peer, Stage::Open, transport);
         if let Some(socket) = self.insert(owner, connection) {
-            ctx.events.push((owner, Event::Opened { socket, listener, peer }));
+            ctx.events.push((owner, Event::Opened { socket, listener, peer, is_handshaking }));
             if is_handshaking {
-                self.tls.set_deadline(ctx.now, owner, socket);
+                self.restart_handshake_deadline(ctx.now, owner, socket);
             }
             self.arm_read_poll(owner, socket, ctx.ring);
         } else {
             // The node has counted the connection against its limits.
             let socket = SocketId(Token::NONE);
-            ctx.events.push((owner, Event::Opened { socket, listener, peer }));
+            ctx.events.push((owner, Event::Opened { socket, listener, peer, is_handshaking }));
             ctx.events.push((owner, Event::Closed { socket, reason: CloseReason::Requested }));
         }
     }
@@ -676,7 +676,7 @@ impl Network {
         match completion.result.and_then(|_| connection.socket.connect_result()) {
             Ok(()) if connection.transport.is_handshaking() => {
                 connection.stage = Stage::Handshaking(token);
-                self.tls.set_deadline(ctx.now, owner, socket);
+                self.restart_handshake_deadline(ctx.now, owner, socket);
                 self.continue_handshake(owner, socket);
                 self.arm_read_poll(owner, socket, ctx.ring);
             }
@@ -780,8 +780,7 @@ impl Network {
         }
         let (counters, now) = (&*self.counters, ctx.now);
         let mut budget = SendBudget { file_bytes, sent_bytes: 0, counters, now };
-        let Connection { queue, transport, .. } = connection;
-        let result = queue.send(&connection.socket, transport, &mut self.scratch, &mut budget);
+        let result = connection.send(&mut self.scratch, &mut budget);
         let used = file_bytes - budget.file_bytes;
         connection.cold.on_sent(used);
         if budget.sent_bytes > 0 {
@@ -797,6 +796,7 @@ impl Network {
                 let operation = Operation::AwaitWritable(Arc::clone(&connection.socket));
                 let wait = ctx.ring.start(operation, UserData::Writable(owner, socket));
                 connection.sending = SendState::Blocked(wait);
+                connection.refits_unsent_limit = true;
             }
             Ok(SendStatus::BudgetExhausted) => {
                 connection.is_send_scheduled = true;

@@ -44,7 +44,8 @@ pub struct Settings {
     pub slow_disk: Duration,
     /// The TLS threads. Without them, every TLS connection fails.
     pub tls: Option<TlsWorkers>,
-    /// A connection whose TLS handshake takes longer is closed.
+    /// A connection is closed if its peer takes longer for its next part of the TLS handshake.
+    /// Waiting for a worker does not count.
     pub handshake_timeout: Duration,
     /// Performs [`io_api::Effect::Remote`]. Without it, those operations fail.
     pub remote_storage: Option<Arc<dyn RemoteStorage>>,

@@ -21,6 +21,9 @@ use crate::tls_workers::{Job, StepClass, TlsWorkers};
 /// Failures that a core logs per listener in one [`LOG_INTERVAL`].
 const LOG_LINES_MAX: u32 = 10;
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// A new client that has waited this long for a worker is skipped if it has disconnected. Otherwise
+/// a queue that outlasts the clients' timeouts would serve only those that have given up.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) enum Outcome {
     Step(SocketId, io::Result<Step>),
@@ -53,6 +56,7 @@ impl TlsOffload {
         }
     }
 
+    #[allow(clippy::disallowed_methods, reason = "the workers have no other clock")]
     pub(crate) fn submit_step(
         &mut self,
         (owner, id): ConnectionKey,
@@ -64,8 +68,11 @@ impl TlsOffload {
             StepClass { listener: listener.clone(), is_new_inbound: handshake.is_new_inbound() };
         // A connection that closes meanwhile frees its descriptor and costs no signature.
         let socket = Arc::downgrade(socket);
+        let queued_at = class.is_new_inbound.then(std::time::Instant::now);
         let job = self.job(owner, move |registry| {
-            let step = match (registry, socket.upgrade()) {
+            let has_waited = queued_at.is_some_and(|at| at.elapsed() >= LONG_WAIT);
+            let socket = socket.upgrade().filter(|it| !(has_waited && it.is_peer_closed()));
+            let step = match (registry, socket) {
                 (None, _) => Err(tls_error("too many pending handshakes")),
                 (_, None) => Ok(Step::Abandoned),
                 (Some(registry), Some(socket)) => {
@@ -104,8 +111,11 @@ impl TlsOffload {
         self.outcomes.try_recv().ok().inspect(|_| self.outstanding -= 1)
     }
 
-    pub(crate) fn set_deadline(&mut self, now: Instant, owner: MachineId, socket: SocketId) {
-        self.deadlines.push_back((now + self.timeout, owner, socket));
+    /// Adds a deadline, and returns it.
+    pub(crate) fn add_deadline(&mut self, now: Instant, (owner, id): ConnectionKey) -> Instant {
+        let at = now + self.timeout;
+        self.deadlines.push_back((at, owner, id));
+        at
     }
 
     #[inline]
@@ -113,13 +123,13 @@ impl TlsOffload {
         self.deadlines.front().map(|(at, ..)| *at)
     }
 
-    /// The next handshake that is overdue and still `is_pending`.
+    /// The next handshake with a deadline that has passed and still `applies`.
     pub(crate) fn next_expired(
         &mut self,
         now: Instant,
-        is_pending: impl Fn(MachineId, SocketId) -> bool,
+        applies: impl Fn(Instant, MachineId, SocketId) -> bool,
     ) -> Option<ConnectionKey> {
-        while self.deadlines.pop_front_if(|(_, owner, id)| !is_pending(*owner, *id)).is_some() {}
+        while self.deadlines.pop_front_if(|(at, owner, id)| !applies(*at, *owner, *id)).is_some() {}
         self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, owner, id)| (owner, id))
     }
 
@@ -150,5 +160,41 @@ impl TlsOffload {
             let _ = sender.send((owner, work(registry)));
             eventfd.notify();
         })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods)] // The test performs real I/O.
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use rustix::event::{PollFd, PollFlags, poll};
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_has_left_a_long_queue_gets_no_handshake() {
+        let workers = TlsWorkers::start(Registry::default(), 1).unwrap();
+        let class = StepClass { listener: "L".into(), is_new_inbound: true };
+        let (release, released) = channel::<()>();
+        workers.run_step(class.clone(), Box::new(move |_| _ = released.recv()));
+        let settings = Settings { tls: Some(workers), ..Settings::default() };
+        let mut offload = TlsOffload::new(&settings, Arc::new(EventFd::new().unwrap()));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let [(leaves, left), _stays] = [(); 2].map(|()| {
+            let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let socket = Arc::new(Socket::accepted(listener.accept().unwrap().0.into()).unwrap());
+            let (key, handshake) = ((0, SocketId(Token::NONE)), Box::new(Handshake::new(None)));
+            offload.submit_step(key, &socket, Arc::clone(&class.listener), handshake);
+            (client, socket)
+        });
+        drop(leaves);
+        poll(&mut [PollFd::new(&*left, PollFlags::IN)], None).unwrap();
+        std::thread::sleep(LONG_WAIT);
+        drop(release);
+        let next = || offload.outcomes.recv().unwrap().1;
+        assert!(matches!(next(), Outcome::Step(_, Ok(Step::Abandoned))));
+        // Its step runs, and finds no TLS settings.
+        assert!(matches!(next(), Outcome::Step(_, Err(_))));
     }
 }

@@ -18,8 +18,6 @@ const CLASS_STEPS_MAX: usize = 1 << 14;
 const STEPS_MAX: usize = 1 << 17;
 /// The limit of queued updates. Further ones are rejected.
 const UPDATES_MAX: usize = 256;
-/// A worker gets about a tenth of a CPU that a shard keeps busy, and all of an idle one.
-const NICENESS: i32 = 10;
 /// Between two looks at the store files. A change applies at the second look.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -44,7 +42,7 @@ pub struct TlsWorkers {
 
 impl TlsWorkers {
     /// Starts `count` handshake threads and one that loads stores. They inherit the caller's CPU
-    /// affinity.
+    /// affinity and priority, so that handshakes progress while the shards keep every CPU busy.
     ///
     /// # Errors
     /// If a thread cannot be started.
@@ -59,8 +57,6 @@ impl TlsWorkers {
         for _ in 0..count {
             let (registry, queue) = (Arc::clone(&registry), Arc::clone(&queue));
             Builder::new().name("tls-handshake".to_owned()).spawn(move || {
-                // On Linux this applies to the calling thread.
-                let _ = rustix::process::nice(NICENESS);
                 let next = || queue.lock().ok()?.next();
                 std::iter::from_fn(next).for_each(|job| job(Some(&registry)));
             })?;

@@ -815,7 +815,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                             Event::Accepted { token, socket, peer }
                         }
                         NetEvent::Opened { socket, listener, peer } => {
-                            Event::Opened { socket, listener, peer }
+                            Event::Opened { socket, listener, peer, is_handshaking: false }
                         }
                         NetEvent::Moved { socket, state } => Event::Moved { socket, state },
                         NetEvent::Connected { token, result } => Event::Connected { token, result },

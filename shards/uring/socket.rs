@@ -1,10 +1,13 @@
 //! Sockets: non-blocking calls that are made inline.
 
+mod unsent_limit;
+
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use bytes::BytesMut;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{
     self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType,
     sockopt,
@@ -62,6 +65,12 @@ impl Socket {
     /// The peer has disconnected.
     pub fn peer(&self) -> io::Result<SocketAddr> {
         self.0.peer_addr()
+    }
+
+    /// Whether the peer has shut down its side, even if some of its data is still unread.
+    pub fn is_peer_closed(&self) -> bool {
+        let mut polled = [PollFd::new(self, PollFlags::RDHUP)];
+        poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
     /// Receives into the spare capacity of `buffer`. Returns 0 at the end of the stream.
@@ -170,7 +179,7 @@ pub struct Listener(TcpListener);
 impl Listener {
     /// Binds and listens. As in Java, `SO_REUSEADDR` lets a restarted node bind despite connections
     /// in `TIME_WAIT`. `SO_REUSEPORT` is not set, so a port that has a listener is rejected.
-    /// Accepted sockets inherit `buffers` and keepalive, without a system call each.
+    /// Accepted sockets inherit `buffers` and the other options, without a system call each.
     ///
     /// # Errors
     /// The address is in use or not local, or permission is denied.
@@ -179,6 +188,8 @@ impl Listener {
         sockopt::set_socket_reuseaddr(&socket, true)?;
         if let Some(bytes) = buffers.send_bytes {
             sockopt::set_socket_send_buffer_size(&socket, bytes)?;
+        } else {
+            unsent_limit::enable(&socket);
         }
         // `SO_RCVBUF` determines the window scale, so it must be set before any handshake.
         if let Some(bytes) = buffers.receive_bytes {
@@ -236,8 +247,6 @@ fn new_socket(address: SocketAddr) -> io::Result<OwnedFd> {
 
 #[cfg(test)]
 mod tests {
-    use rustix::event::{PollFd, PollFlags, poll};
-
     use super::*;
 
     #[test]

@@ -41,7 +41,7 @@ impl Harness {
         let config = Layers::new(BrokerConfig::clone(&fixture.setup.config));
         let mut handlers = Handlers::new(&fixture.setup, &APIS, &Random::new(1));
         let socket = SocketId(Token::from_bits(1));
-        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into());
+        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
         Self { fixture, config, handlers, socket, version: 0 }
     }
 

@@ -155,12 +155,12 @@ impl Router {
             Event::Accepted { token, socket, peer } => {
                 self.acceptor.on_accepted(cx, token, socket, peer);
             }
-            Event::Opened { socket, listener, peer } => {
-                self.handlers.opened(cx.now.mono, socket, listener, peer);
+            Event::Opened { socket, listener, peer, is_handshaking } => {
+                self.handlers.opened(cx.now.mono, socket, listener, peer, is_handshaking);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
             Event::Secured { socket, principal } => {
-                self.handlers.secured(socket, principal.as_deref())
+                self.handlers.secured(cx.now.mono, socket, principal.as_deref())
             }
             Event::TlsConfigured { token, result } => {
                 let (handlers, node) = self.handlers();

@@ -14,7 +14,8 @@ use crate::activity;
 use crate::budget::MemoryBudget;
 use crate::connection::{Claim, Connection, Stage};
 
-/// The time for a login, from the connection's start or the first frame of a re-authentication.
+/// The time for a login. It begins once the connection can carry requests, or with the first frame
+/// of a re-authentication.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The memory of logins that wait for another thread, which is outside the memory budget.
 const PENDING_BYTES_MAX: usize = 64 << 20;
@@ -75,10 +76,9 @@ impl Authenticator {
     }
 
     /// Gives a new connection a session, if its listener uses SASL.
-    pub(crate) fn opened(&mut self, now: Instant, token: Token, connection: &mut Connection) {
+    pub(crate) fn opened(&self, connection: &mut Connection) {
         if let Some(listener) = self.setup.listener(&connection.client.listener) {
             connection.session = Some(Box::new(ServerSession::new(listener.clone())));
-            self.set_timeout(now, token);
         }
     }
 
@@ -87,6 +87,12 @@ impl Authenticator {
         self.set_timeout(now, token);
         // A slice would pin the core's receive chunk.
         self.queue.push_back((token, Task::Frame(Bytes::copy_from_slice(frame), claim)));
+    }
+
+    /// Starts the deadline of a login, unless it has one.
+    pub(crate) fn set_timeout(&mut self, now: Instant, token: Token) {
+        let set = || self.timers.set(now + LOGIN_TIMEOUT, (token, Task::Timeout));
+        self.timeouts.entry(token).or_insert_with(set);
     }
 
     pub(crate) fn cancel_timeout(&mut self, token: Token) {
@@ -176,11 +182,6 @@ impl Authenticator {
             }
         }
         Next::Poll
-    }
-
-    fn set_timeout(&mut self, now: Instant, token: Token) {
-        let set = || self.timers.set(now + LOGIN_TIMEOUT, (token, Task::Timeout));
-        self.timeouts.entry(token).or_insert_with(set);
     }
 }
 

@@ -7,6 +7,7 @@ mod brokers;
 mod clients;
 mod dismissal;
 mod open_ended;
+mod opening;
 mod reporting;
 #[cfg(test)]
 mod tests;
@@ -18,8 +19,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::{
-    Blocks, CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId,
-    Timers, Token,
+    Blocks, CompactSort, Duration, Instant, Map, Now, RecentMap, ShardId, Slab, TimerId, Timers,
+    Token,
 };
 use bytes::Bytes;
 use io_api::{Effects, Part, SocketEffect, SocketId, Tuning};
@@ -36,7 +37,6 @@ use crate::connection::{Claim, Connection, Poll, Stage};
 use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
 use crate::disconnect::outlives_connection;
-use crate::gate::untagged;
 use crate::limits::Limits;
 use crate::locality::{ConnectionWork, Crowding, Route, Source, Traffic};
 use crate::log_limits::LogLimits;
@@ -237,31 +237,6 @@ impl<S: Default> Server<S> {
     pub fn receive_window(&self, socket: SocketId) -> usize {
         let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
         connection.map_or(usize::MAX, |connection| connection.receive_window(&self.budget))
-    }
-
-    /// A connection was handed to this shard, with the number that the gate has returned.
-    pub fn opened(&mut self, now: Instant, socket: SocketId, number: u16, peer: SocketAddr) {
-        let (listener, standing) = untagged(number);
-        let name = self.settings.listeners.get(usize::from(listener)).cloned().unwrap_or_default();
-        let client = Client::new(Principal::anonymous(), name, peer);
-        let mut connection = Connection::new(socket, listener, client, now);
-        connection.identity = self.new_identity(&connection.client.listener, standing);
-        let token = self.connections.must_insert(connection, "the driver bounds connections");
-        assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
-        let count = self.listener_counts.of(listener);
-        count.open += 1;
-        count.opened += 1;
-        self.authenticator.opened(now, token, self.connections.get_mut(token).expect("it is new"));
-        self.time_probation(now, token);
-    }
-
-    /// A connection has completed its TLS handshake, with a certificate for `user` if any.
-    pub fn secured(&mut self, socket: SocketId, user: Option<&str>) {
-        if let (Some(&token), Some(user)) = (self.by_socket.get(&socket), user) {
-            let connection = self.connections.get_mut(token).expect("it is open");
-            let principal = Principal::user(user);
-            connection.client = Client { principal, ..Client::clone(&connection.client) }.into();
-        }
     }
 
     /// Bytes have arrived.

@@ -201,12 +201,19 @@ impl Listeners {
         }
     }
 
-    pub(crate) fn opened(&mut self, now: Now, socket: SocketId, listener: u16, peer: SocketAddr) {
-        self.server.opened(now.mono, socket, listener, peer);
+    pub(crate) fn opened(
+        &mut self,
+        now: Now,
+        socket: SocketId,
+        listener: u16,
+        peer: SocketAddr,
+        is_handshaking: bool,
+    ) {
+        self.server.opened(now.mono, socket, listener, peer, is_handshaking);
     }
 
-    pub(crate) fn secured(&mut self, socket: SocketId, principal: Option<Arc<str>>) {
-        self.server.secured(socket, principal.as_deref());
+    pub(crate) fn secured(&mut self, now: Now, socket: SocketId, principal: Option<Arc<str>>) {
+        self.server.secured(now.mono, socket, principal.as_deref());
     }
 
     pub(crate) fn received(&mut self, now: Now, socket: SocketId, bytes: Bytes) {

@@ -193,8 +193,8 @@ impl Quorum {
             }
             Event::Remote(_) => unreachable!("only data shards use the object store"),
             Event::Moved { .. } => unreachable!("connections move between data shards"),
-            Event::Opened { socket, listener, peer } => {
-                self.listeners.opened(now, socket, listener, peer);
+            Event::Opened { socket, listener, peer, is_handshaking } => {
+                self.listeners.opened(now, socket, listener, peer, is_handshaking);
             }
             Event::Received { socket, bytes } => {
                 if !self.peers.on_received(now.mono, socket, bytes.clone(), effects) {
@@ -212,7 +212,7 @@ impl Quorum {
                     }
                 }
             }
-            Event::Secured { socket, principal } => self.listeners.secured(socket, principal),
+            Event::Secured { socket, principal } => self.listeners.secured(now, socket, principal),
             Event::TlsConfigured { result, .. } => self.tls.on_configured(result, effects),
             Event::Connected { token, result } if ExitDetector::is_probe(token) => {
                 self.exits.on_probed(now.mono, token, result, effects);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use io_api::{CloseReason, Event, SocketId};
+use io_api::{CloseReason, Event, Instant, SocketId};
 use uring::Operation;
 
 use super::{Context, Network};
@@ -16,7 +16,7 @@ use crate::transport::Transport;
 const ACTION: &str = "complete the TLS handshake with";
 
 impl Network {
-    /// Takes the TLS workers' results, and closes connections whose handshake is overdue.
+    /// Takes the TLS workers' results, and closes connections whose peer is overdue.
     pub(crate) fn poll_tls<M>(&mut self, ctx: &mut Context<'_, M>) {
         while let Some((owner, outcome)) = self.tls.next_outcome() {
             match outcome {
@@ -27,11 +27,27 @@ impl Network {
                 }
             }
         }
-        while let Some((owner, socket)) = self.tls.next_expired(ctx.now, |owner, socket| {
+        while let Some((owner, socket)) = self.tls.next_expired(ctx.now, |at, owner, socket| {
             let connection = self.connections[usize::from(owner)].get(socket.0);
-            connection.is_some_and(|connection| connection.transport.is_handshaking())
+            connection.is_some_and(|it| it.transport.is_handshaking() && it.handshake_due_at == at)
         }) {
-            self.fail(owner, socket, ACTION, &tls_error("the handshake timed out"), ctx);
+            if self.connection(owner, socket).is_some_and(|it| it.handshake_awaits_peer()) {
+                self.fail(owner, socket, ACTION, &tls_error("the handshake timed out"), ctx);
+            } else {
+                self.restart_handshake_deadline(ctx.now, owner, socket);
+            }
+        }
+    }
+
+    /// Gives the peer the whole timeout from `now` on.
+    pub(super) fn restart_handshake_deadline(
+        &mut self,
+        now: Instant,
+        owner: MachineId,
+        socket: SocketId,
+    ) {
+        if let Some(connection) = self.connections[usize::from(owner)].get_mut(socket.0) {
+            connection.handshake_due_at = self.tls.add_deadline(now, (owner, socket));
         }
     }
 
@@ -59,15 +75,19 @@ impl Network {
             unreachable!("only a step ends a handshake")
         };
         match step {
-            Step::Read { handshake, has_more } => {
+            Step::Read { handshake, has_more, has_sent } => {
                 *slot = Some(handshake);
                 connection.readable |= has_more || connection.is_peer_closed;
+                if has_sent {
+                    self.restart_handshake_deadline(ctx.now, owner, socket);
+                }
             }
             Step::Write(handshake) => {
                 *slot = Some(handshake);
                 let operation = Operation::AwaitWritable(Arc::clone(&connection.socket));
                 let wait = ctx.ring.start(operation, UserData::Writable(owner, socket));
                 connection.sending = SendState::Blocked(wait);
+                self.restart_handshake_deadline(ctx.now, owner, socket);
             }
             Step::Done { stream, principal, early } => {
                 connection.transport = Transport::Tls(Arc::clone(listener), stream);

@@ -252,7 +252,7 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
         event => listen(now, event, effects),
     });
     let second = machine(move |_, event, effects| {
-        if let Event::Opened { socket, peer, listener } = event {
+        if let Event::Opened { socket, peer, listener, .. } = event {
             sender.send((socket, peer, listener)).expect("the test waits");
         }
         fixture::echo(&event, effects);

@@ -127,3 +127,26 @@ fn a_stalled_handshake_times_out_in_both_directions() {
     let port = silent.local_addr().unwrap().port();
     assert_eq!(ping("127.0.0.1", port, settings), "the handshake timed out");
 }
+
+#[test]
+fn a_handshake_does_not_time_out_while_it_waits_for_the_node() {
+    let timeout = Duration::from_secs(1);
+    let (mut listen, address) = listener_with(1, Some(secure::LISTENER));
+    let (sent, has_sent) = channel();
+    let server = machine(move |now, event, effects| {
+        echo(&event, effects);
+        if matches!(event, Event::Opened { .. }) {
+            next(&has_sent);
+            std::thread::sleep(timeout);
+        }
+        listen(now, event, effects);
+    });
+    let settings = Settings { handshake_timeout: timeout, ..secure::settings() };
+    let node = start(vec![vec![server]], settings);
+    let mut client = secure::client(connect(next(&address)));
+    client.conn.write_tls(&mut client.sock).unwrap();
+    sent.send(()).unwrap();
+    client.write_all(b"ping").unwrap();
+    client.read_exact(&mut [0; 4]).unwrap();
+    stop(node);
+}

@@ -208,9 +208,13 @@ fn stalled_reader_blocks_no_other_client_and_sent_bytes_are_reported() {
 }
 
 #[test]
-fn a_small_send_buffer_takes_little_at_a_time_and_loses_nothing() {
+fn a_socket_takes_little_for_a_peer_that_does_not_read_and_loses_nothing() {
+    [Some(64 << 10), None].into_iter().for_each(send_to_a_late_reader);
+}
+
+fn send_to_a_late_reader(send_bytes: Option<usize>) {
     const BYTES: usize = 4 << 20;
-    let socket_buffers = SocketBuffers { send_bytes: Some(64 << 10), receive_bytes: None };
+    let socket_buffers = SocketBuffers { send_bytes, receive_bytes: None };
     let settings = Settings { socket_buffers, ..Settings::default() };
     let (node, address, events) = node(settings, |event, effects| {
         if let Event::Opened { socket, .. } = event {
@@ -220,7 +224,7 @@ fn a_small_send_buffer_takes_little_at_a_time_and_loses_nothing() {
     let mut stream = connect(address);
     opened(&events);
     match next(&events) {
-        // An autotuned buffer takes megabytes on loopback.
+        // Without a limit, a buffer takes megabytes on loopback.
         Event::Sent { bytes, .. } => assert!(bytes < 1 << 20, "{bytes} bytes in one send"),
         other => panic!("unexpected {other:?}"),
     }

@@ -108,8 +108,15 @@ impl Handlers {
         Self { apis, requests, caches }
     }
 
-    pub fn opened(&mut self, now: Instant, socket: SocketId, listener: u16, peer: SocketAddr) {
-        self.requests.server_mut().opened(now, socket, listener, peer);
+    pub fn opened(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        listener: u16,
+        peer: SocketAddr,
+        is_handshaking: bool,
+    ) {
+        self.requests.server_mut().opened(now, socket, listener, peer, is_handshaking);
     }
 
     pub(crate) fn moved(
@@ -147,8 +154,8 @@ impl Handlers {
         self.requests.server_mut().move_connection(now, connection, to)
     }
 
-    pub(crate) fn secured(&mut self, socket: SocketId, user: Option<&str>) {
-        self.requests.server_mut().secured(socket, user);
+    pub(crate) fn secured(&mut self, now: Instant, socket: SocketId, user: Option<&str>) {
+        self.requests.server_mut().secured(now, socket, user);
     }
 
     pub fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
@@ -492,7 +499,7 @@ mod tests {
         let mut fixture = Fixture::new("");
         let mut handlers = Handlers::new(&fixture.setup, &APIS, &Random::new(1));
         let socket = SocketId(Token::from_bits(1));
-        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into());
+        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
         let cx = &mut fixture.cx();
         let (now, request) = (cx.now.mono, protocol::FetchRequest::default());
         let frame = protocol::encode_request(1, None, 12, &request).expect("encodes");

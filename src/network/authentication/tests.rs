@@ -63,7 +63,7 @@ fn login(mechanism: &str, password: &str) -> Bytes {
 
 fn connect(server: &mut Server<()>, frames: &[Bytes]) -> SocketId {
     let socket = SocketId(Token::from_bits(server.connection_count() as u64));
-    server.opened(Instant::ZERO, socket, 0, "127.0.0.1:1".parse().unwrap());
+    server.opened(Instant::ZERO, socket, 0, "127.0.0.1:1".parse().unwrap(), false);
     server.received(Instant::ZERO, socket, frames.concat().into());
     socket
 }
@@ -134,6 +134,16 @@ fn a_login_has_a_size_limit_and_a_deadline() {
     assert_eq!(run(server, 0), ["close"]);
     assert!(run(server, 29_999).is_empty());
     assert_eq!(run(server, 30_000), ["close"]);
+}
+
+#[test]
+fn the_deadline_of_a_login_begins_after_the_tls_handshake() {
+    let (server, socket) = (&mut server(), SocketId(Token::from_bits(0)));
+    server.opened(Instant::ZERO, socket, 0, "127.0.0.1:1".parse().unwrap(), true);
+    assert!(run(server, 40_000).is_empty());
+    server.secured(Instant::ZERO + Duration::from_secs(40), socket, None);
+    assert!(run(server, 69_999).is_empty());
+    assert_eq!(run(server, 70_000), ["close"]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{Server, Timer};
 use crate::connection::{Connection, Stage};
 use crate::identity::{BrokerIdentity, FAILED_PROBATION, Identity, Sender};
 
-/// The time for the TLS handshake, the login and the proof of a connection on probation.
+/// The time for the login and the proof of a connection on probation, after its TLS handshake.
 pub(super) const PROBATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What claims are compared with.

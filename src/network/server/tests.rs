@@ -106,7 +106,7 @@ impl Harness {
 
     fn connect(&mut self, input: &[Bytes]) -> SocketId {
         let socket = SocketId(Token::from_bits(self.clients.len() as u64));
-        self.server.opened(self.now, socket, 0, "127.0.0.1:1".parse().expect("an address"));
+        self.server.opened(self.now, socket, 0, "127.0.0.1:1".parse().expect("an address"), false);
         self.clients.insert(socket, Client { input: input.to_vec().into(), ..Client::default() });
         socket
     }
@@ -515,7 +515,7 @@ fn the_context_names_the_client_of_each_request() {
     let mut server = Server::<()>::new(ServerSettings { listeners, ..settings });
     let (socket, address) =
         (SocketId(Token::from_bits(1)), "127.0.0.9:4000".parse().expect("is valid"));
-    server.opened(Instant::ZERO, socket, 1, address);
+    server.opened(Instant::ZERO, socket, 1, address, false);
     let long = "x".repeat(300);
     let mut now = Instant::ZERO;
     let clients = ["a", "a", "b", &long, "b"].map(|id| {

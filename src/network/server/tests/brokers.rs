@@ -37,7 +37,7 @@ fn handshake(claim: Option<BrokerIdentity>) -> Bytes {
 fn open(harness: &mut Harness, listener: u16, standing: Standing, input: &[Bytes]) -> SocketId {
     let socket = SocketId(Token::from_bits(harness.clients.len() as u64));
     let peer = ([127, 0, 0, 1], 1).into();
-    harness.server.opened(harness.now, socket, tagged(listener, standing), peer);
+    harness.server.opened(harness.now, socket, tagged(listener, standing), peer, false);
     harness.clients.insert(socket, Client { input: input.to_vec().into(), ..Client::default() });
     while harness.turn() {}
     socket
@@ -127,6 +127,22 @@ fn a_silent_connection_fails_its_probation() {
     harness.now = harness.now + PROBATION_TIMEOUT;
     while harness.turn() {}
     assert_eq!(sockets.map(|it| harness.client(it).is_closed), [true, false]);
+}
+
+#[test]
+fn a_probation_begins_after_the_tls_handshake() {
+    let (harness, socket) = (&mut harness(), SocketId(Token::from_bits(0)));
+    let (number, peer) = (tagged(INTERNAL, Standing::Probation), ([127, 0, 0, 1], 1).into());
+    harness.server.opened(harness.now, socket, number, peer, true);
+    harness.clients.insert(socket, Client::default());
+    let is_closed_later = |harness: &mut Harness| {
+        harness.now = harness.now + PROBATION_TIMEOUT;
+        while harness.turn() {}
+        harness.client(socket).is_closed
+    };
+    assert!(!is_closed_later(harness));
+    harness.server.secured(harness.now, socket, None);
+    assert!(is_closed_later(harness));
 }
 
 #[test]
