@@ -137,6 +137,12 @@ impl MemoryBudget {
         self.client_bytes
     }
 
+    /// Whether a class holds over half of the shard's part of the shared memory.
+    pub(crate) fn holds_much(&self, class: Class) -> bool {
+        let used = |tier| self.ledgers[Account { class, tier }.index()].used;
+        Tier::ALL.into_iter().map(used).sum::<usize>() > self.part / 4
+    }
+
     pub(crate) fn read_ahead_bytes(&self) -> usize {
         self.read_ahead_bytes
     }

@@ -710,6 +710,11 @@ impl<S: Default> Server<S> {
         entry.metering.start_fetch(&self.quotas, &entry.context)
     }
 
+    /// Whether the responses that consumers have not read take much of the memory budget.
+    pub fn are_responses_piling_up(&self) -> bool {
+        self.budget.holds_much(Class::Fetch)
+    }
+
     /// Whether a consumer may have records now. If not, it is to get an empty response.
     pub fn admit_fetch(&mut self, now: Instant, request: Token) -> bool {
         let entry = self.requests.get_mut(request);

@@ -25,7 +25,7 @@ use network::{Counter, Counts, ErrorCodes, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{ErrorCode, Message, RequestFrame, Writer};
 use shard_messages::typed::TypedRequest;
-use shard_messages::{Fetched, LogDirectory, PartitionKey, Reply};
+use shard_messages::{FetchMode, Fetched, LogDirectory, PartitionKey, Reply};
 use telemetry::TopicCounters;
 
 use super::creation_queue::Requester;
@@ -38,6 +38,10 @@ use super::share_sessions::ShareSessions;
 use super::spares::{SpareFetches, SpareStates};
 use super::topic_creator::TopicCreator;
 use crate::topic_traffic::TopicTraffic;
+
+/// The records from memory in a response while others are unread. A socket takes this much even if
+/// its consumer has paused (decision 0110).
+const SCARCE_CACHED_BYTES: u32 = 100 << 10;
 
 /// What handlers read of the node's state besides the metadata.
 #[derive(Clone, Copy)]
@@ -546,6 +550,12 @@ impl Exchange<'_> {
     /// Makes a Fetch subject to quotas and notes its wait. Returns the limit on its records.
     pub fn start_consumer_fetch(&mut self, max_wait_ms: i32) -> u32 {
         self.requests.server_mut().start_consumer_fetch(self.id, max_wait_ms).unwrap_or(u32::MAX)
+    }
+
+    /// How many bytes from the logs' caches a Fetch response may hold now.
+    pub(super) fn cached_bytes_max(&self, mode: &FetchMode) -> u32 {
+        let is_scarce = mode.is_consumer() && self.requests.server().are_responses_piling_up();
+        if is_scarce { SCARCE_CACHED_BYTES } else { u32::MAX }
     }
 
     /// Whether a consumer is within its quota. If not, its response is to have no partitions.

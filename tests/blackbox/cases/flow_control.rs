@@ -10,6 +10,7 @@ use blackbox::wire::Batch;
 use blackbox::{Broker, Cluster, NodeClient, Target, await_that, target};
 use client::requests::{self, LATEST, new_topic};
 use client::{Client, ConfigResource, InFlight};
+use protocol::fetch_request::FetchPartition;
 use protocol::{ErrorCode, Message, MetadataRequest, ProduceRequest};
 
 const TOPIC: &str = "flow";
@@ -167,6 +168,35 @@ fn unread_responses_take_bounded_memory() {
         assert!(response.encoded_size(1).is_ok_and(|bytes| bytes > 100 * 240));
     }
     assert_healthy(&broker, 1);
+}
+
+/// Together, their responses from the logs' caches would take twice the memory budget.
+#[test]
+fn paused_consumers_of_small_batches_are_not_closed_for_others() {
+    const PARTITIONS: i32 = 200;
+    let broker = single_broker();
+    let mut client = NodeClient::new(broker.port());
+    assert_eq!(client.create_topic("wide", PARTITIONS, &[]), Some(ErrorCode::NONE));
+    let mut request = requests::fetch("wide", 0, 0, i32::MAX);
+    let first = request.topics[0].partitions[0].clone();
+    let partition = |partition| FetchPartition { partition, ..first.clone() };
+    request.topics[0].partitions = (0..PARTITIONS).map(partition).collect();
+    let batch = Batch { values: vec![vec![0; 3_500]], ..Batch::default() }.encode();
+    for index in (0..8 * PARTITIONS).map(|it| it % PARTITIONS) {
+        client
+            .retry("a write", |it| it.produce("wide", index, &batch).filter(|it| !it.0.is_error()));
+    }
+    let mut consumers = connect_many(&broker, 100);
+    let sent =
+        Vec::from_iter(consumers.iter_mut().map(|it| it.send(4, &request).expect(STAYS_OPEN)));
+    await_idle(&broker);
+    broker.connection().call_at(4, &request).expect("another consumer is served");
+    for (consumer, sent) in consumers.iter_mut().zip(sent) {
+        let response = consumer.receive(sent).expect(STAYS_OPEN);
+        assert!(
+            response.responses[0].partitions[0].records.as_ref().is_some_and(|it| !it.is_empty())
+        );
+    }
 }
 
 #[test]

@@ -262,7 +262,7 @@ impl FullFetch {
             exchange.caches.sessions.implicit.expect_repetition(connection, self.entries.len());
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
-        apply_max_bytes(results, self.mode.bytes_max);
+        apply_max_bytes(results, self.mode.bytes_max, exchange.cached_bytes_max(&self.mode));
         let (session, partitions) = (self.create_session(exchange), self.entries.len());
         next_stage(exchange, partitions, move |it| self.respond(it, session));
     }

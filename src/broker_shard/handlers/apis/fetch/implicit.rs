@@ -18,8 +18,9 @@ impl IncrementalFetch {
         mut response: ListedResults,
     ) {
         let results = self.reports.iter().flat_map(|(_, results)| results).map(|(_, it)| it);
+        let bytes_max = self.mode.bytes_max.min(exchange.cached_bytes_max(&self.mode));
         let is_plain =
-            std::mem::take(&mut self.rejected).is_empty() && is_plain(results, self.mode.bytes_max);
+            std::mem::take(&mut self.rejected).is_empty() && is_plain(results, bytes_max);
         if is_plain && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
         }

@@ -295,9 +295,11 @@ impl IncrementalFetch {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
             return response::send_empty(exchange, self.session);
         }
-        let mut results = self.merge_reports(exchange);
+        let cached_bytes_max = exchange.cached_bytes_max(&self.mode);
+        let mut results = self.merge_reports(exchange, cached_bytes_max);
         if !self.delivery.is_streamed() {
-            apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
+            let all = results.iter_mut().map(|(_, fetched)| fetched);
+            apply_max_bytes(all, self.mode.bytes_max, cached_bytes_max);
         } else if !self.fit_into_window(exchange, &mut results) {
             return exchange.wait(self);
         }
@@ -333,7 +335,7 @@ impl IncrementalFetch {
 
     /// Takes all results. They are sorted only if their order decides which records are sent.
     #[inline(always)]
-    fn merge_reports(&mut self, exchange: &mut Exchange<'_>) -> Results {
+    fn merge_reports(&mut self, exchange: &mut Exchange<'_>, cached_bytes_max: u32) -> Results {
         if self.delivery.stays_open() {
             self.owners.set(self.reports.iter().map(|(owner, _)| *owner), Outdated);
         }
@@ -353,6 +355,7 @@ impl IncrementalFetch {
         }
         let session = current(exchange, self.session);
         let room = self.mode.bytes_max.saturating_sub(session.window.bytes().unwrap_or(0));
+        let room = room.min(cached_bytes_max);
         if bytes > room.into() || (is_unusual && results.iter().any(|(_, it)| it.exceeds_limit)) {
             results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
         }

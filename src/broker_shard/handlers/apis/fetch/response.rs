@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 
 use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
+use io_api::Part;
 use network::TopicAccess;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::Fetched;
@@ -103,16 +104,23 @@ fn count(exchange: &mut Exchange<'_>, topic: &TopicKey, counters: TopicCounters)
     }
 }
 
-/// Applies the limit in the given order. The first partition with records keeps its first batch
-/// whatever its size (KIP-74).
-pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>, bytes_max: u32) {
-    let (mut left, mut is_first) = (bytes_max, true);
+/// Applies the limits on all records and on those from the logs' caches, in the given order. The
+/// first partition with records keeps its first batch whatever its size (KIP-74).
+pub(super) fn apply_max_bytes<'a>(
+    results: impl Iterator<Item = &'a mut Fetched>,
+    bytes_max: u32,
+    cached_bytes_max: u32,
+) {
+    let (mut left, mut cached_left, mut is_first) = (bytes_max, cached_bytes_max, true);
     for fetched in results {
+        let is_cached = !fetched.is_remote && matches!(*fetched.parts, [Part::Bytes(_), ..]);
         if !is_first {
-            fetched.truncate(if fetched.exceeds_limit { 0 } else { left });
+            let room = if is_cached { left.min(cached_left) } else { left };
+            fetched.truncate(if fetched.exceeds_limit { 0 } else { room });
         }
         is_first &= fetched.bytes == 0;
         left = left.saturating_sub(fetched.bytes);
+        cached_left = cached_left.saturating_sub(if is_cached { fetched.bytes } else { 0 });
     }
 }
 
