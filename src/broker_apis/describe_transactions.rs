@@ -10,9 +10,10 @@ use broker_shard::handlers::fan_out::fan_out;
 use network::{RequestError, descriptor};
 use protocol::describe_transactions_response::TransactionState;
 use protocol::{
-    DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame,
+    DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame, Str,
 };
 
+use crate::slices::{ENTRIES_PER_SLICE, Slices};
 use crate::transactions::{error_reply, route_to};
 
 pub(crate) const API: Api = Api {
@@ -27,10 +28,13 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeTransactionsRequest = frame.body()?;
-    let (allowed, denied): (Vec<_>, Vec<_>) = request
-        .transactional_ids
-        .into_iter()
-        .partition(|id| exchange.access().allows(Describe, TransactionalId, id));
+    Slices::start(exchange, request.transactional_ids, ENTRIES_PER_SLICE, (), describe_slice);
+    Ok(())
+}
+
+fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<Slices<Str, ()>>) {
+    let (allowed, denied): (Vec<_>, Vec<_>) =
+        ids.into_iter().partition(|id| exchange.access().allows(Describe, TransactionalId, id));
     let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
     let parts: Vec<_> = group::by_partition(&allowed, partitions)
         .into_iter()
@@ -43,9 +47,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         for state in &mut response.transaction_states {
             state.topics.retain(|it| access.allows(Describe, Topic, &it.topic));
         }
-        exchange.respond::<DescribeTransactionsRequest>(&response);
+        rest.respond::<DescribeTransactionsRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 fn response(

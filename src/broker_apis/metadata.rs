@@ -149,10 +149,16 @@ fn requested_topics(
     access: Access<'_>,
     requested: &[MetadataRequestTopic],
 ) -> Vec<Entry> {
-    let mut seen = SortedSet::new();
+    // One sort is several times faster than a set of many names.
+    let names = Vec::from_iter(requested.iter().filter_map(name_of).map(|it| &it.as_bytes()[..]));
+    let mut is_first = vec![false; names.len()];
+    base::order_of(&names).into_iter().for_each(|(index, first)| is_first[index] = index == first);
+    let (mut is_first, mut seen) = (is_first.into_iter(), SortedSet::new());
     let entries = requested.iter().filter_map(|requested| {
-        // An id takes precedence over the name: Java's client sends an empty name with it.
-        let name = requested.name.as_ref().filter(|_| requested.topic_id.is_zero());
+        let name = name_of(requested);
+        if name.is_some() && !is_first.next()? {
+            return None;
+        }
         let found = match name {
             Some(name) => image.topic_by_name(name),
             None => image.topic(requested.topic_id),
@@ -169,14 +175,20 @@ fn requested_topics(
                 topic_id: id,
                 ..Default::default()
             };
-            return seen.insert((name, id)).then(denied).map(Entry::Failed);
+            return (name.is_some() || seen.insert(id)).then(denied).map(Entry::Failed);
         }
         match found {
-            Some(topic) => seen.insert((None, topic.id)).then(|| Entry::Found(Arc::clone(topic))),
-            None => seen.insert((name, id)).then(|| Entry::Failed(unknown(name.cloned(), id))),
+            Some(topic) => seen.insert(topic.id).then(|| Entry::Found(Arc::clone(topic))),
+            None => (name.is_some() || seen.insert(id))
+                .then(|| Entry::Failed(unknown(name.cloned(), id))),
         }
     });
     entries.collect()
+}
+
+/// An id takes precedence over the name: Java's client sends an empty name with it.
+fn name_of(requested: &MetadataRequestTopic) -> Option<&Str> {
+    requested.name.as_ref().filter(|_| requested.topic_id.is_zero())
 }
 
 /// Accounts for brokers that the response does not list: they are fenced or lack the listener.

@@ -2,7 +2,9 @@
 
 use protocol::describe_producers_request::TopicRequest;
 use protocol::join_group_request::JoinGroupRequestProtocol;
-use protocol::{DescribeProducersRequest, ErrorCode, JoinGroupRequest};
+use protocol::{
+    DescribeProducersRequest, DescribeTransactionsRequest, ErrorCode, JoinGroupRequest,
+};
 
 use base::{Duration, Instant};
 use sim_driver::{Crash, Delay, FaultPlan};
@@ -72,6 +74,15 @@ fn a_repeated_partition_has_its_producers_described_once() {
     let response = world.round_trip(0, &request);
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|it| it.partition_index).collect::<Vec<_>>(), [1, 0]);
+}
+
+#[test]
+fn many_transactions_are_described_in_slices_and_in_order() {
+    let mut world = World::new(1, 2, FaultPlan::fault_free());
+    let ids = Vec::from_iter((0..600).map(|it| protocol::Str::from(format!("id-{it}"))));
+    let request = DescribeTransactionsRequest { transactional_ids: ids, ..Default::default() };
+    let states = world.round_trip(0, &request).transaction_states;
+    assert!(states.iter().map(|it| &it.transactional_id).eq(&request.transactional_ids));
 }
 
 /// Restarts a crashed node whose address stays in use for `linger`.
