@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::ApiKey;
-use records::{BatchError, Decoders, ProduceRules, TimestampType, offsets};
+use records::{BatchError, IdleCodecs, ProduceRules, TimestampType, offsets};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::retry_on_intr;
@@ -168,13 +168,13 @@ struct Turn {
     buffer: Vec<u8>,
     buffered: usize,
     logs: Logs,
-    decoders: Decoders,
+    decoders: IdleCodecs,
 }
 
 impl Turn {
     fn new(logs: Logs) -> Self {
         let buffer = vec![0; 4 + REQUEST_BYTES_MAX + 2 * RECEIVE_BYTES];
-        Self { buffer, buffered: 0, logs, decoders: Decoders::default() }
+        Self { buffer, buffered: 0, logs, decoders: IdleCodecs::default() }
     }
 
     /// Receives once, buffers the complete frames and prepares their responses.
@@ -242,7 +242,7 @@ fn check_crc(batch: &[u8]) -> io::Result<()> {
 }
 
 /// Reads the records with a broker's decoders, which need their own copy of the compressed bytes.
-fn decompress(batch: &[u8], decoders: &mut Decoders) -> Result<(), BatchError> {
+fn decompress(batch: &[u8], decoders: &mut IdleCodecs) -> Result<(), BatchError> {
     let batch = records::single_batch(&Bytes::copy_from_slice(batch), true)?;
     let mut check = batch.check_records_with(&ANY_RECORDS, decoders)?;
     while check.advance(usize::MAX)?.is_none() {}

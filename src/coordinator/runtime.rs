@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::Poll;
 
 use base::{Duration, ExpiryGuard, Instant, LeaderEpoch, Now, Offset, Token};
 use bytes::Bytes;
-use io_api::Tuning;
+use io_api::{Tunable, Tuning};
 
 use crate::outbox::{Outbox, Output};
 use crate::replay::{LoadError, replay_batches};
@@ -14,6 +15,8 @@ use crate::writer::{Append, Discarded, WriteConfig, Writer};
 
 /// The delay before appending what a state machine wrote while it rolled back a rejected batch.
 const APPEND_BACKOFF: Duration = Duration::from_millis(10);
+/// The work of compressing batches per turn, in the unit of the crate `records`.
+const COMPRESSION_WORK: Tunable = Tunable::new("coordinator compression", 100, 512 << 10);
 
 /// The life cycle of a coordinator.
 ///
@@ -200,6 +203,7 @@ impl<M: StateMachine> Coordinator<M> {
     /// Handles the queued requests that fit, and passes pending batches to `append`. If `append`
     /// returns a Kafka error code, that batch and all later writes are rolled back.
     pub fn flush(&mut self, now: Now, mut append: impl FnMut(&Append) -> Result<(), i16>) {
+        let mut budget = COMPRESSION_WORK.count(self.writer.tuning());
         while self.phase == Phase::Active {
             while self.admits_writes()
                 && let Some((deadline, ticket, request)) = self.queued.pop_front()
@@ -209,7 +213,11 @@ impl<M: StateMachine> Coordinator<M> {
                     machine.handle(turn, request, ticket);
                 });
             }
-            match self.writer.next_append().map(&mut append) {
+            let Poll::Ready(next) = self.writer.next_append(&mut budget) else {
+                self.flush_at = Some(now.mono);
+                break;
+            };
+            match next.map(&mut append) {
                 None => break,
                 Some(Ok(())) => self.writer.on_accepted(),
                 Some(Err(code)) => {

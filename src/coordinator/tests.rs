@@ -443,6 +443,24 @@ fn a_batch_may_have_exactly_the_size_of_the_limit() {
 }
 
 #[test]
+fn a_large_batch_is_compressed_over_several_turns() {
+    let config = WriteConfig { compression: records::Codec::Gzip.into(), ..WriteConfig::default() };
+    let mut coordinator = Coordinator::new(Sums::default(), config, LeaderEpoch(0), 0.into());
+    coordinator.finish_loading(NOW);
+    add(&mut coordinator, "x".repeat(200_000).leak(), 1, 1);
+    let mut turns = 1;
+    let batch = loop {
+        if let Some(batch) = outputs(&mut coordinator).0.pop() {
+            break batch;
+        }
+        assert_eq!(coordinator.next_timer(), Some(NOW.mono));
+        coordinator.on_timer(NOW);
+        turns += 1;
+    };
+    assert!(turns > 3 && batch.len() < 2_000, "{} bytes in {turns} turns", batch.len());
+}
+
+#[test]
 fn the_limit_applies_to_the_compressed_batch() {
     let mut random = base::Random::new(1);
     let noise: String = (0..400).map(|_| char::from(b'0' + random.next_u64() as u8 % 64)).collect();

@@ -1,11 +1,12 @@
 //! Batches a coordinator's records and tracks each batch until it commits.
 
 use std::collections::VecDeque;
+use std::task::Poll;
 
 use base::{Blocks, Duration, Now, Offset, ProducerEpoch, ProducerId, Spares};
 use bytes::Bytes;
 use io_api::Tuning;
-use records::{BatchBuilder, Compression, NewRecord};
+use records::{Batch, BatchBuilder, Compression, IdleCodecs, NewRecord, Rebuild};
 
 use crate::position::Position;
 
@@ -15,6 +16,7 @@ const RECORD_OVERHEAD_BYTES: usize = 288;
 const COMPRESSION_RATIO_MAX: usize = 16;
 /// The limit on a decompressed batch. Kafka has none, but its batches are far smaller.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+const BUILT_HERE: &str = "the writer has built this batch";
 
 /// Settings and limits for a coordinator's writes.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +96,8 @@ struct Sealed {
     start: Position,
     end: Position,
     append: Append,
+    /// Set until the batch has the configured codec.
+    lacks_codec: bool,
     /// The last external write that was ordered behind this batch.
     followed_by: Option<(Position, Offset)>,
 }
@@ -118,6 +122,8 @@ pub(crate) struct Writer {
     /// The batch that takes new records, and its start.
     open: Option<(Position, BatchBuilder)>,
     sealed: VecDeque<Sealed>,
+    /// The compression of the first sealed batch that is not in flight, if that has begun.
+    compressing: Option<Box<Rebuild>>,
     /// How many of the sealed batches the host has accepted.
     in_flight: usize,
     /// The end and last offset of each appended batch above the high watermark.
@@ -137,6 +143,7 @@ impl Writer {
             high_watermark: Offset(0),
             open: None,
             sealed: VecDeque::new(),
+            compressing: None,
             in_flight: 0,
             appended: VecDeque::new(),
             buffers: Spares::default(),
@@ -225,7 +232,7 @@ impl Writer {
             return Ok(());
         }
         let mut builder =
-            BatchBuilder::in_buffer(Offset(0), self.config.compression, self.buffers.take());
+            BatchBuilder::in_buffer(Offset(0), Compression::None, self.buffers.take());
         if let Some(producer) = producer {
             builder = builder.producer(producer.id, producer.epoch, 0).transactional();
         }
@@ -239,11 +246,15 @@ impl Writer {
         if producer.is_none() && plain_bytes <= limit {
             self.open = Some((start, builder));
         } else {
-            let append = Append { batch: self.build(builder), producer };
-            if append.batch.len().min(plain_bytes) > limit {
-                return Err(BatchTooLarge);
+            let mut sealed = self.sealed_batch((start, end), builder, producer);
+            if plain_bytes > limit {
+                // The caller must know now whether it fits.
+                let (batch, compression) = (&mut sealed.append.batch, self.config.compression);
+                let compressed = records::rebuild(&read(batch), compression, limit);
+                *batch = compressed.map_err(|_| BatchTooLarge)?.bytes().clone();
+                sealed.lacks_codec = false;
             }
-            self.sealed.push_back(Sealed { start, end, append, followed_by: None });
+            self.sealed.push_back(sealed);
         }
         self.written = end;
         Ok(())
@@ -261,9 +272,20 @@ impl Writer {
 
     fn seal(&mut self) {
         if let Some((start, open)) = self.open.take() {
-            let append = Append { batch: self.build(open), producer: None };
-            self.sealed.push_back(Sealed { start, end: self.written, append, followed_by: None });
+            let sealed = self.sealed_batch((start, self.written), open, None);
+            self.sealed.push_back(sealed);
         }
+    }
+
+    fn sealed_batch(
+        &mut self,
+        (start, end): (Position, Position),
+        builder: BatchBuilder,
+        producer: Option<TransactionalProducer>,
+    ) -> Sealed {
+        let append = Append { batch: self.build(builder), producer };
+        let lacks_codec = self.config.compression != Compression::None;
+        Sealed { start, end, append, lacks_codec, followed_by: None }
     }
 
     fn build(&mut self, builder: BatchBuilder) -> Bytes {
@@ -276,12 +298,29 @@ impl Writer {
         batch
     }
 
-    /// The next batch to append. The open batch keeps filling while others are in flight.
-    pub(crate) fn next_append(&mut self) -> Option<&Append> {
+    /// The next batch to append. The open batch keeps filling while others are in flight. Its
+    /// compression is deducted from `budget`, and is pending if that runs out.
+    pub(crate) fn next_append(&mut self, budget: &mut usize) -> Poll<Option<&Append>> {
         if self.sealed.is_empty() {
             self.seal();
         }
-        self.sealed.get(self.in_flight).map(|sealed| &sealed.append)
+        let Some(sealed) = self.sealed.get_mut(self.in_flight) else { return Poll::Ready(None) };
+        if sealed.lacks_codec {
+            let (batch, idle) = (&mut sealed.append.batch, &mut IdleCodecs::default());
+            let mut rebuild = self.compressing.take().unwrap_or_else(|| {
+                let rebuild = Rebuild::new(&read(batch), self.config.compression, usize::MAX, idle);
+                Box::new(rebuild.expect(BUILT_HERE))
+            });
+            let is_done = rebuild.advance(*budget).expect(BUILT_HERE);
+            *budget = budget.saturating_sub(rebuild.take_work());
+            if !is_done {
+                self.compressing = Some(rebuild);
+                return Poll::Pending;
+            }
+            *batch = rebuild.finish(idle).expect(BUILT_HERE).bytes().clone();
+            sealed.lacks_codec = false;
+        }
+        Poll::Ready(Some(&sealed.append))
     }
 
     /// The host accepted the batch from [`Self::next_append`].
@@ -317,7 +356,7 @@ impl Writer {
         let start = self.sealed[index].start;
         assert!(start >= self.appended_end(), "a write that is in the log is never rolled back");
         let includes_external = self.sealed.drain(index..).any(|it| it.followed_by.is_some());
-        self.open = None;
+        (self.open, self.compressing) = (None, None);
         self.written = start;
         Discarded { start, includes_external }
     }
@@ -343,4 +382,8 @@ impl Writer {
         }
         (self.committed > before).then_some(self.committed)
     }
+}
+
+fn read(batch: &Bytes) -> Batch {
+    Batch::read(batch).ok().flatten().expect(BUILT_HERE)
 }

@@ -31,7 +31,7 @@ pub struct NewRecord<'a> {
 #[derive(Debug)]
 pub struct BatchBuilder {
     pub(crate) header: BatchHeader,
-    compressor: Compressor,
+    pub(crate) compressor: Compressor,
     next_offset: Offset,
     /// The record that the codec takes next, in one piece. Without a codec it stays empty.
     record: Vec<u8>,
@@ -267,11 +267,6 @@ impl BatchBuilder {
     pub(crate) fn append_rest(&mut self, bytes: &[u8]) {
         self.plain_bytes += bytes.len();
         self.compressor.write(bytes);
-    }
-
-    /// The output size so far, without the bytes buffered in the codec.
-    pub(crate) fn written(&self) -> usize {
-        self.compressor.written()
     }
 }
 

@@ -10,9 +10,9 @@ use bytes::Buf;
 use bytes::Bytes;
 use bytes::buf::Reader;
 
-use crate::decoders::{Decoders, KEPT_BYTES_MAX};
+use crate::idle::{IdleCodecs, KEPT_BYTES_MAX};
 use crate::output::{CHUNK_BYTES, Output};
-use crate::{gzip, lz4, snappy, zstandard};
+use crate::{gzip, lz4, snappy, zstandard, zstd_encoder};
 
 /// Selects zlib's default level.
 pub const GZIP_LEVEL_DEFAULT: i32 = -1;
@@ -106,7 +106,7 @@ pub enum Compression {
     Lz4,
     /// Zstandard.
     Zstd {
-        /// Clamped to the range from [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`].
+        /// From [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`]. Those above 19 have the effect of 19.
         level: i32,
     },
 }
@@ -143,7 +143,7 @@ pub(crate) enum Compressor {
     Gzip(Box<flate2::write::GzEncoder<Vec<u8>>>),
     Snappy(Box<snappy::Encoder>),
     Lz4(lz4::Encoder),
-    Zstd(Box<zstd::stream::write::Encoder<'static, Vec<u8>>>),
+    Zstd(Box<zstd_encoder::Encoder>),
 }
 
 const INTO_MEMORY: &str = "compressing into a vector cannot fail";
@@ -162,8 +162,7 @@ impl Compressor {
             Compression::Snappy => Compressor::Snappy(Box::new(snappy::Encoder::new(out))),
             Compression::Lz4 => Compressor::Lz4(lz4::Encoder::new(out)),
             Compression::Zstd { level } => {
-                let level = level.clamp(ZSTD_LEVEL_MIN, ZSTD_LEVEL_MAX);
-                let encoder = zstd::stream::write::Encoder::new(out, level).expect(INTO_MEMORY);
+                let encoder = zstd_encoder::Encoder::new(level, compression.byte_work(), out);
                 Compressor::Zstd(Box::new(encoder))
             }
         }
@@ -175,7 +174,7 @@ impl Compressor {
             Compressor::Gzip(encoder) => encoder.write_all(bytes).expect(INTO_MEMORY),
             Compressor::Snappy(encoder) => encoder.write(bytes),
             Compressor::Lz4(encoder) => encoder.write(bytes),
-            Compressor::Zstd(encoder) => encoder.write_all(bytes).expect(INTO_MEMORY),
+            Compressor::Zstd(encoder) => encoder.write(bytes),
         }
     }
 
@@ -186,7 +185,35 @@ impl Compressor {
             Compressor::Gzip(encoder) => encoder.get_ref().len(),
             Compressor::Snappy(encoder) => encoder.written(),
             Compressor::Lz4(encoder) => encoder.written(),
-            Compressor::Zstd(encoder) => encoder.get_ref().len(),
+            Compressor::Zstd(encoder) => encoder.written(),
+        }
+    }
+
+    /// The input that a later call compresses, if that can be long.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        if let Compressor::Zstd(encoder) = self { encoder.pending_bytes() } else { 0 }
+    }
+
+    /// The memory of the encoder and of the output, each unless it is small.
+    pub(crate) fn large_bytes(&self) -> usize {
+        let encoder = if let Compressor::Zstd(it) = self { it.allocated_bytes() } else { 0 };
+        let sizes = [encoder, self.written().next_power_of_two()];
+        sizes.into_iter().filter(|bytes| *bytes > KEPT_BYTES_MAX).sum()
+    }
+
+    /// Takes the idle encoder, before the first byte is written.
+    pub(crate) fn reuse(&mut self, idle: &mut IdleCodecs) {
+        if let Compressor::Zstd(encoder) = self {
+            encoder.context = idle.zstd_encoder.take();
+        }
+    }
+
+    /// Returns the encoder to `idle`, after the last byte is written.
+    pub(crate) fn recycle(&mut self, idle: &mut IdleCodecs) {
+        if let Compressor::Zstd(encoder) = self {
+            let out = encoder.finish();
+            idle.zstd_encoder = encoder.context.take();
+            *self = Compressor::None(out);
         }
     }
 
@@ -196,7 +223,7 @@ impl Compressor {
             Compressor::Gzip(encoder) => encoder.finish().expect(INTO_MEMORY),
             Compressor::Snappy(encoder) => encoder.finish(),
             Compressor::Lz4(encoder) => encoder.finish(),
-            Compressor::Zstd(encoder) => encoder.finish().expect(INTO_MEMORY),
+            Compressor::Zstd(mut encoder) => encoder.finish(),
         }
     }
 }
@@ -218,7 +245,7 @@ pub(crate) enum Decompressor {
 
 impl Decompressor {
     #[inline]
-    pub(crate) fn new(codec: Codec, input: Bytes, idle: &mut Decoders) -> io::Result<Self> {
+    pub(crate) fn new(codec: Codec, input: Bytes, idle: &mut IdleCodecs) -> io::Result<Self> {
         Ok(match codec {
             Codec::None => Decompressor::None(input.reader()),
             Codec::Gzip => Decompressor::Gzip(gzip::Decoder::new(input, idle.gzip.take())),
@@ -269,12 +296,12 @@ pub(crate) struct Window {
 
 impl Window {
     pub(crate) fn new(codec: Codec, input: Bytes) -> io::Result<Self> {
-        Self::reusing(codec, input, &mut Decoders::default())
+        Self::reusing(codec, input, &mut IdleCodecs::default())
     }
 
     /// Takes the buffer and the decoder from `idle`, if it has them.
     #[inline]
-    pub(crate) fn reusing(codec: Codec, input: Bytes, idle: &mut Decoders) -> io::Result<Self> {
+    pub(crate) fn reusing(codec: Codec, input: Bytes, idle: &mut IdleCodecs) -> io::Result<Self> {
         let stream = Decompressor::new(codec, input, idle)?;
         let buffer = std::mem::take(&mut idle.buffer);
         Ok(Self { stream, buffer, start: 0, end: 0, ended: false })
@@ -282,7 +309,7 @@ impl Window {
 
     /// Returns the buffer and the decoder to `idle`, unless they have grown too large.
     #[inline]
-    pub(crate) fn recycle(self, idle: &mut Decoders) {
+    pub(crate) fn recycle(self, idle: &mut IdleCodecs) {
         if self.buffer.len() <= KEPT_BYTES_MAX {
             idle.buffer = self.buffer;
             idle.buffer.shrink_to(KEPT_BYTES_MAX);
@@ -389,7 +416,7 @@ mod tests {
     }
 
     fn decompress(codec: Codec, bytes: &[u8]) -> io::Result<Vec<u8>> {
-        Decompressor::new(codec, Bytes::copy_from_slice(bytes), &mut Decoders::default())?
+        Decompressor::new(codec, Bytes::copy_from_slice(bytes), &mut IdleCodecs::default())?
             .read_to_end(u64::MAX)
     }
 

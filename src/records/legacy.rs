@@ -9,9 +9,9 @@ use crc_fast::{CrcAlgorithm, Digest};
 use crate::batch::{Batch, next_batch_bytes};
 use crate::builder::{BatchBuilder, NewRecord};
 use crate::codec::{Codec, Decompressor};
-use crate::decoders::Decoders;
 use crate::error::BatchError;
 use crate::header::{BatchHeader, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, offsets};
+use crate::idle::IdleCodecs;
 use crate::lz4;
 use crate::reader::corrupt_stream;
 
@@ -147,7 +147,7 @@ impl Message {
             Codec::Lz4 if self.header.magic == 0 => {
                 Ok(Decompressor::Lz4(lz4::Decoder::without_header_checksum(value)))
             }
-            codec => Decompressor::new(codec, value, &mut Decoders::default()),
+            codec => Decompressor::new(codec, value, &mut IdleCodecs::default()),
         };
         let plain = stream
             .and_then(|it| it.read_to_end(LEGACY_DECOMPRESSED_BYTES_MAX))

@@ -3,6 +3,8 @@
 //! Batches are read in place from [`bytes::Bytes`]. Legacy v0 and v1 messages in a log are
 //! readable.
 //!
+//! Long operations pause when they have used a budget of *work*, whose unit is about a nanosecond.
+//!
 //! Depends on `base`. Deliberately absent: writing the legacy formats, wire types, log segments and
 //! producer state.
 #![deny(clippy::indexing_slicing)]
@@ -12,12 +14,12 @@ mod block_writer;
 mod builder;
 mod codec;
 mod control;
-mod decoders;
 mod error;
 pub mod files;
 mod gzip;
 mod head;
 mod header;
+mod idle;
 mod legacy;
 mod lz4;
 mod output;
@@ -30,7 +32,9 @@ mod search;
 mod snappy;
 mod stored;
 mod validation;
+mod work;
 mod zstandard;
+mod zstd_encoder;
 
 pub use batch::{Batch, Crc, MaxTimestamp, Stamp, crc_of};
 pub use builder::{BatchBuilder, NewRecord};
@@ -41,7 +45,6 @@ pub use control::{
     CONTROL_KEY_BYTES, ControlKey, ControlType, END_TRANSACTION_VALUE_BYTES, EndTransaction,
     end_transaction_marker,
 };
-pub use decoders::Decoders;
 pub use error::{
     BatchError, RECORD_ERRORS_MAX, RecordError, RecordErrors, RecordFault, RejectedRecord, code,
 };
@@ -49,6 +52,7 @@ pub use header::{
     BatchHeader, HEADER_BYTES, LOG_OVERHEAD_BYTES, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType,
     decrement_sequence, increment_sequence, offsets,
 };
+pub use idle::IdleCodecs;
 pub use legacy::{LEGACY_DECOMPRESSED_BYTES_MAX, LEGACY_HEADER_BYTES};
 pub use reader::RecordReader;
 pub use rebuild::{Rebuild, rebuild};
@@ -65,4 +69,5 @@ pub use zstandard::ZSTD_WINDOW_LOG_MAX;
 mod tests {
     mod against_kafka;
     mod reuse;
+    mod slices;
 }

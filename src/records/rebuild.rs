@@ -7,11 +7,15 @@ use crate::batch::Batch;
 use crate::builder::BatchBuilder;
 use crate::codec::{Compression, Window};
 use crate::error::{BatchError, RecordFault};
+use crate::idle::IdleCodecs;
 use crate::reader::corrupt_stream;
 use crate::record::{Context, varint_fault};
+use crate::work;
 
 /// The maximum size of the fields before a record's key.
 const HEAD_BYTES_MAX: usize = VARINT_BYTES_MAX + 1 + VARLONG_BYTES_MAX + VARINT_BYTES_MAX;
+/// A record is passed to the encoder in chunks of at most this much work.
+const CHUNK_WORK_MAX: usize = 256 << 10;
 
 /// Rewrites a validated batch with the given compression and with contiguous offsets from 0. The
 /// producer fields and the transactional flag are kept.
@@ -22,25 +26,23 @@ pub fn rebuild(
     compression: Compression,
     batch_bytes_max: usize,
 ) -> Result<Batch, BatchError> {
-    let mut rebuild = Rebuild::new(batch, compression, batch_bytes_max)?;
+    let idle = &mut IdleCodecs::default();
+    let mut rebuild = Rebuild::new(batch, compression, batch_bytes_max, idle)?;
     while !rebuild.advance(usize::MAX)? {}
-    rebuild.finish()
+    rebuild.finish(idle)
 }
 
 /// An incremental [`rebuild`]. Records are streamed, so none is buffered whole.
 #[derive(Debug)]
-pub struct Rebuild {
-    copier: RecordCopier,
-    builder: BatchBuilder,
-    batch_bytes_max: usize,
-}
+pub struct Rebuild(RecordCopier);
 
 impl Rebuild {
-    /// See [`rebuild`] for the arguments and errors.
+    /// See [`rebuild`] for the arguments and errors. It takes its codecs from `idle`.
     pub fn new(
         batch: &Batch,
         compression: Compression,
         batch_bytes_max: usize,
+        idle: &mut IdleCodecs,
     ) -> Result<Self, BatchError> {
         let header = batch.header();
         let mut builder = BatchBuilder::new(Offset(0), compression).producer(
@@ -51,49 +53,39 @@ impl Rebuild {
         if header.is_transactional() {
             builder = builder.transactional();
         }
-        Ok(Self { copier: RecordCopier::new(batch)?, builder, batch_bytes_max })
+        RecordCopier::new(batch, (builder, compression), batch_bytes_max, idle).map(Self)
     }
 
-    /// Rewrites about `budget_bytes` of uncompressed records, and returns whether it is done. It
-    /// must not be called after an error.
-    pub fn advance(&mut self, budget_bytes: usize) -> Result<bool, BatchError> {
-        let pause_at = self.plain_bytes().saturating_add(budget_bytes as u64);
-        while !self.copier.is_done() {
-            if self.plain_bytes() >= pause_at {
-                return Ok(false);
-            }
-            if self.copier.is_at_record_start() {
-                let head = self.copier.head()?;
-                self.builder.append_head(self.builder.next_offset(), head.timestamp, head.rest);
-            } else {
-                self.copier.copy_chunk(Some(&mut self.builder))?;
-                let (bytes, max) = (self.builder.written(), self.batch_bytes_max);
-                if bytes > max {
-                    return Err(BatchError::TooLarge { bytes, max });
-                }
-            }
-        }
-        Ok(true)
+    /// Rewrites for about `budget` of work, and returns whether it is done. One step can exceed the
+    /// budget by 3 ms. It must not be called after an error.
+    pub fn advance(&mut self, budget: usize) -> Result<bool, BatchError> {
+        self.0.advance(budget, |index, _| Some(Offset(index.into())))
     }
 
-    /// The uncompressed bytes processed so far.
-    pub fn plain_bytes(&self) -> u64 {
-        self.copier.plain_bytes()
+    /// The work since the last call. Once it is done, that includes [`Self::finish`].
+    pub fn take_work(&mut self) -> usize {
+        self.0.take_work()
     }
 
-    /// See [`crate::RecordsCheck::large_window_bytes`].
+    /// The memory of its decoder, its encoder and its output, each if that is over 5 MB.
     pub fn large_window_bytes(&self) -> usize {
-        self.copier.window.large_bytes(self.plain_bytes())
+        self.0.window.large_bytes(self.0.plain_bytes) + self.0.builder.compressor.large_bytes()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn plain_bytes(&self) -> u64 {
+        self.0.plain_bytes
     }
 
     #[cfg(test)]
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.copier.window.buffered_bytes()
+        self.0.window.buffered_bytes()
     }
 
-    /// The new batch, once all records are done.
-    pub fn finish(self) -> Result<Batch, BatchError> {
-        let (rebuilt, max) = (self.builder.build(), self.batch_bytes_max);
+    /// The new batch, once all records are done. Its codecs return to `idle`.
+    pub fn finish(self, idle: &mut IdleCodecs) -> Result<Batch, BatchError> {
+        let max = self.0.bytes_max;
+        let rebuilt = self.0.finish(idle).build();
         if rebuilt.size() > max {
             return Err(BatchError::TooLarge { bytes: rebuilt.size(), max });
         }
@@ -106,53 +98,109 @@ impl Rebuild {
 pub(crate) struct RecordCopier {
     context: Context,
     window: Window,
+    builder: BatchBuilder,
+    bytes_max: usize,
     /// The records not yet started.
     left: u32,
     index: u32,
-    /// The bytes of the current record not yet copied.
+    /// The bytes of the current record not yet copied, and whether they are skipped instead.
     rest: usize,
+    skips: bool,
     plain_bytes: u64,
+    /// The work since [`Self::take_work`], and that of reading and of writing one byte.
+    work: usize,
+    read_work: usize,
+    write_work: usize,
+    /// The bytes of the new batch whose compression is counted as work.
+    charged_bytes: usize,
 }
 
 /// The fields before a record's key.
-pub(crate) struct RecordPrefix {
-    pub(crate) offset: Offset,
-    pub(crate) timestamp: i64,
-    /// The size of the rest of the record.
-    pub(crate) rest: usize,
+struct RecordPrefix {
+    offset: Offset,
+    timestamp: i64,
 }
 
 impl RecordCopier {
-    pub(crate) fn new(batch: &Batch) -> Result<Self, BatchError> {
+    /// `builder` is empty, has this compression, and may grow to `bytes_max`.
+    pub(crate) fn new(
+        batch: &Batch,
+        (mut builder, compression): (BatchBuilder, Compression),
+        bytes_max: usize,
+        idle: &mut IdleCodecs,
+    ) -> Result<Self, BatchError> {
         let header = batch.header();
         let codec = header.codec().map_err(BatchError::UnknownCodec)?;
-        let window = Window::new(codec, batch.record_bytes()).map_err(corrupt_stream)?;
+        let window = Window::reusing(codec, batch.record_bytes(), idle).map_err(corrupt_stream)?;
         let left = u32::try_from(header.record_count)
             .map_err(|_| BatchError::Count(header.record_count))?;
-        let context = Context::of(header);
-        Ok(Self { context, window, left, index: 0, rest: 0, plain_bytes: 0 })
+        builder.compressor.reuse(idle);
+        Ok(Self {
+            context: Context::of(header),
+            window,
+            charged_bytes: builder.plain_bytes(),
+            builder,
+            bytes_max,
+            left,
+            index: 0,
+            rest: 0,
+            skips: false,
+            plain_bytes: 0,
+            work: codec.new_decoder_work() + compression.work(0),
+            read_work: codec.byte_work(),
+            write_work: compression.byte_work(),
+        })
     }
 
-    pub(crate) fn is_done(&self) -> bool {
-        self.rest == 0 && self.left == 0
+    /// Copies for about `budget` of work, and returns whether it is done. `new_offset` gets each
+    /// record's index and offset, and returns `None` to drop it.
+    pub(crate) fn advance(
+        &mut self,
+        budget: usize,
+        new_offset: impl Fn(u32, Offset) -> Option<Offset>,
+    ) -> Result<bool, BatchError> {
+        let (pause_at, chunk_bytes) =
+            (self.work.saturating_add(budget), CHUNK_WORK_MAX / self.write_work);
+        while self.work < pause_at {
+            let before = self.plain_bytes;
+            if self.rest > 0 {
+                self.copy_chunk(chunk_bytes)?;
+            } else if self.left > 0 {
+                let (index, head) = (self.index, self.head()?);
+                let offset = new_offset(index, head.offset);
+                if let Some(offset) = offset {
+                    self.builder.append_head(offset, head.timestamp, self.rest);
+                }
+                self.skips = offset.is_none();
+                self.work += work::RECORD_COPY;
+            } else {
+                self.charge_up_to(self.builder.plain_bytes());
+                return Ok(true);
+            }
+            self.work += (self.plain_bytes - before) as usize * self.read_work;
+            self.charge_up_to(self.builder.plain_bytes() - self.builder.compressor.pending_bytes());
+        }
+        Ok(false)
     }
 
-    pub(crate) fn is_at_record_start(&self) -> bool {
-        self.rest == 0
+    pub(crate) fn take_work(&mut self) -> usize {
+        std::mem::take(&mut self.work)
     }
 
-    /// The index of the next record.
-    pub(crate) fn index(&self) -> u32 {
-        self.index
+    /// Returns the codecs to `idle`. The builder takes no further records.
+    pub(crate) fn finish(mut self, idle: &mut IdleCodecs) -> BatchBuilder {
+        self.window.recycle(idle);
+        self.builder.compressor.recycle(idle);
+        self.builder
     }
 
-    pub(crate) fn plain_bytes(&self) -> u64 {
-        self.plain_bytes
+    fn charge_up_to(&mut self, bytes: usize) {
+        self.work += (bytes - std::mem::replace(&mut self.charged_bytes, bytes)) * self.write_work;
     }
 
     /// Consumes the fields before the next record's key.
     #[expect(clippy::indexing_slicing, reason = "a varint's length is within its input")]
-    pub(crate) fn head(&mut self) -> Result<RecordPrefix, BatchError> {
+    fn head(&mut self) -> Result<RecordPrefix, BatchError> {
         let index = self.index;
         let fault = |fault| BatchError::Record { index, fault };
         let bytes = self.window.peek(HEAD_BYTES_MAX).map_err(corrupt_stream)?;
@@ -173,24 +221,28 @@ impl RecordCopier {
         self.index += 1;
         let (offset, timestamp) =
             (self.context.offset(offset_delta), self.context.timestamp(timestamp_delta));
-        Ok(RecordPrefix { offset, timestamp, rest: self.rest })
+        Ok(RecordPrefix { offset, timestamp })
     }
 
-    /// Copies the next chunk of the current record, or skips it if there is no builder.
-    pub(crate) fn copy_chunk(&mut self, to: Option<&mut BatchBuilder>) -> Result<(), BatchError> {
+    /// Copies the next chunk of the current record, or skips it.
+    fn copy_chunk(&mut self, chunk_bytes: usize) -> Result<(), BatchError> {
         let buffered = self.window.peek_chunk().map_err(corrupt_stream)?;
         if buffered.is_empty() {
             let fault = RecordFault::Truncated;
             return Err(BatchError::Record { index: self.index - 1, fault });
         }
-        let chunk = buffered.get(..self.rest).unwrap_or(buffered);
-        if let Some(builder) = to {
-            builder.append_rest(chunk);
+        let chunk = buffered.get(..self.rest.min(chunk_bytes)).unwrap_or(buffered);
+        if !self.skips {
+            self.builder.append_rest(chunk);
         }
         let count = chunk.len();
         self.window.consume(count);
         self.rest -= count;
         self.plain_bytes += count as u64;
+        let (bytes, max) = (self.builder.compressor.written(), self.bytes_max);
+        if bytes > max {
+            return Err(BatchError::TooLarge { bytes, max });
+        }
         Ok(())
     }
 }

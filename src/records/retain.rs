@@ -8,6 +8,7 @@ use crate::builder::BatchBuilder;
 use crate::codec::{Codec, Compression};
 use crate::error::BatchError;
 use crate::header::{BatchHeader, NO_TIMESTAMP, TimestampType};
+use crate::idle::IdleCodecs;
 use crate::rebuild::RecordCopier;
 use crate::scan::BatchScanner;
 
@@ -47,14 +48,14 @@ impl RecordKeys {
         Ok(Self { scanner: BatchScanner::new(batch)? })
     }
 
-    /// Scans about `budget_bytes`, at most to the end of the next record. `on_key` gets each chunk
-    /// of the key and the number of key bytes left. It must not be called after an error.
+    /// Scans for about `budget` of work, at most to the end of the next record. `on_key` gets each
+    /// chunk of the key and the number of key bytes left. It must not be called after an error.
     ///
     /// # Errors
     /// The batch is corrupt.
     pub fn advance(
         &mut self,
-        budget_bytes: usize,
+        budget: usize,
         on_key: impl FnMut(&[u8], u64),
     ) -> Result<KeyScanStep, BatchError> {
         if self.scanner.is_done() {
@@ -65,7 +66,7 @@ impl RecordKeys {
                 Err(BatchError::BytesAfterRecords)
             };
         }
-        let pause_at = self.scanner.pause_after(budget_bytes);
+        let pause_at = self.scanner.pause_after(budget);
         let Some(head) = self.scanner.next(pause_at, on_key)? else {
             return Ok(KeyScanStep::Paused);
         };
@@ -73,9 +74,9 @@ impl RecordKeys {
         Ok(KeyScanStep::Record { offset, has_key: head.has_key, has_value: head.has_value })
     }
 
-    /// The uncompressed bytes processed so far.
-    pub fn plain_bytes(&self) -> u64 {
-        self.scanner.position()
+    /// The work since the last call, also after an error.
+    pub fn take_work(&mut self) -> usize {
+        self.scanner.take_work()
     }
 }
 
@@ -83,9 +84,7 @@ impl RecordKeys {
 #[derive(Debug)]
 pub struct RetainedRecords {
     copier: RecordCopier,
-    builder: BatchBuilder,
     last_offset_delta: i32,
-    keeps: bool,
 }
 
 impl RetainedRecords {
@@ -110,51 +109,34 @@ impl RetainedRecords {
         if header.timestamp_type() == TimestampType::CreateTime {
             builder.header.max_timestamp = NO_TIMESTAMP;
         }
-        let (copier, last_offset_delta) = (RecordCopier::new(batch)?, header.last_offset_delta);
-        Ok(Self { copier, builder, last_offset_delta, keeps: false })
+        let (output, idle) = ((builder, codec.into()), &mut IdleCodecs::default());
+        let copier = RecordCopier::new(batch, output, RETAINED_BYTES_MAX, idle)?;
+        Ok(Self { copier, last_offset_delta: header.last_offset_delta })
     }
 
-    /// Processes about `budget_bytes`, retaining the records whose index `keeps` accepts. Returns
-    /// whether it is done. It must not be called after an error.
+    /// Rewrites for about `budget` of work, retaining the records whose index `keeps` accepts.
+    /// Returns whether it is done. It must not be called after an error.
     ///
     /// # Errors
     /// The batch is corrupt, or the new one is larger than [`RETAINED_BYTES_MAX`].
     pub fn advance(
         &mut self,
-        budget_bytes: usize,
+        budget: usize,
         keeps: impl Fn(u32) -> bool,
     ) -> Result<bool, BatchError> {
-        let pause_at = self.copier.plain_bytes().saturating_add(budget_bytes as u64);
-        while !self.copier.is_done() {
-            if self.copier.plain_bytes() >= pause_at {
-                return Ok(false);
-            }
-            if self.copier.is_at_record_start() {
-                self.keeps = keeps(self.copier.index());
-                let head = self.copier.head()?;
-                if self.keeps {
-                    self.builder.append_head(head.offset, head.timestamp, head.rest);
-                }
-            } else {
-                self.copier.copy_chunk(self.keeps.then_some(&mut self.builder))?;
-                let (bytes, max) = (self.builder.written(), RETAINED_BYTES_MAX);
-                if bytes > max {
-                    return Err(BatchError::TooLarge { bytes, max });
-                }
-            }
-        }
-        Ok(true)
+        self.copier.advance(budget, |index, offset| keeps(index).then_some(offset))
     }
 
-    /// The uncompressed bytes processed so far.
-    pub fn plain_bytes(&self) -> u64 {
-        self.copier.plain_bytes()
+    /// The work since the last call. Once it is done, that includes [`Self::finish`].
+    pub fn take_work(&mut self) -> usize {
+        self.copier.take_work()
     }
 
     /// The new batch, once all records are done.
-    pub fn finish(mut self) -> Batch {
-        self.builder.header.last_offset_delta = self.last_offset_delta;
-        self.builder.build()
+    pub fn finish(self) -> Batch {
+        let mut builder = self.copier.finish(&mut IdleCodecs::default());
+        builder.header.last_offset_delta = self.last_offset_delta;
+        builder.build()
     }
 }
 

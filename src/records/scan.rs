@@ -1,12 +1,13 @@
 //! Scans a batch's records without buffering keys, values or headers. It can pause within a record.
 
 use crate::batch::Batch;
-use crate::codec::Window;
-use crate::decoders::Decoders;
+use crate::codec::{Codec, Window};
 use crate::error::{BatchError, RecordFault};
 use crate::head::Head;
+use crate::idle::IdleCodecs;
 use crate::reader::corrupt_stream;
 use crate::record::{Context, varint_fault};
+use crate::work;
 
 /// A resumable parser of a decompressed record stream.
 #[derive(Debug)]
@@ -15,6 +16,9 @@ pub(crate) struct Scanner {
     record_bytes_max: usize,
     /// The position in the decompressed stream.
     position: u64,
+    /// The [work](crate::work) since [`Self::take_work`], and that of one byte.
+    work: usize,
+    byte_work: usize,
     /// The bytes of the current field not yet skipped.
     skip: u64,
     /// The position at which the current record ends.
@@ -39,7 +43,8 @@ impl BatchScanner {
         let header = batch.header();
         let left = u32::try_from(header.record_count)
             .map_err(|_| BatchError::Count(header.record_count))?;
-        let scanner = Scanner::new(batch, usize::MAX, &mut Decoders::default())?;
+        let mut scanner = Scanner::new(batch, usize::MAX, &mut IdleCodecs::default())?;
+        scanner.work = header.codec().map_or(0, Codec::new_decoder_work);
         Ok(Self { context: Context::of(header), left, index: 0, scanner })
     }
 
@@ -52,23 +57,27 @@ impl BatchScanner {
         self.scanner.is_at_end()
     }
 
+    #[cfg(test)]
     pub(crate) fn position(&self) -> u64 {
         self.scanner.position()
+    }
+
+    pub(crate) fn take_work(&mut self) -> usize {
+        self.scanner.take_work()
     }
 
     pub(crate) fn large_window_bytes(&self) -> usize {
         self.scanner.large_window_bytes()
     }
 
-    /// The position at which `budget_bytes` are used up.
-    pub(crate) fn pause_after(&self, budget_bytes: usize) -> u64 {
-        self.scanner.position().saturating_add(budget_bytes as u64)
+    pub(crate) fn pause_after(&self, budget: usize) -> usize {
+        self.scanner.pause_after(budget)
     }
 
     /// See [`Scanner::next_with_key`].
     pub(crate) fn next(
         &mut self,
-        pause_at: u64,
+        pause_at: usize,
         on_key: impl FnMut(&[u8], u64),
     ) -> Result<Option<Head>, BatchError> {
         let next = self.scanner.next_with_key(pause_at, on_key);
@@ -119,7 +128,7 @@ impl Scanner {
     pub(crate) fn new(
         batch: &Batch,
         record_bytes_max: usize,
-        idle: &mut Decoders,
+        idle: &mut IdleCodecs,
     ) -> Result<Self, BatchError> {
         let codec = batch.header().codec().map_err(BatchError::UnknownCodec)?;
         let window = Window::reusing(codec, batch.record_bytes(), idle).map_err(corrupt_stream)?;
@@ -127,6 +136,8 @@ impl Scanner {
             window,
             record_bytes_max,
             position: 0,
+            work: work::BATCH,
+            byte_work: codec.byte_work(),
             skip: 0,
             record_end: 0,
             record_size: 0,
@@ -136,12 +147,21 @@ impl Scanner {
     }
 
     #[inline]
-    pub(crate) fn recycle(self, idle: &mut Decoders) {
+    pub(crate) fn recycle(self, idle: &mut IdleCodecs) {
         self.window.recycle(idle);
     }
 
     pub(crate) fn position(&self) -> u64 {
         self.position
+    }
+
+    pub(crate) fn take_work(&mut self) -> usize {
+        std::mem::take(&mut self.work)
+    }
+
+    /// The work at which `budget` is used up.
+    pub(crate) fn pause_after(&self, budget: usize) -> usize {
+        self.work.saturating_add(budget)
     }
 
     pub(crate) fn large_window_bytes(&self) -> usize {
@@ -155,18 +175,19 @@ impl Scanner {
 
     /// Scans the next record. Returns `None` if it reaches `pause_at` first.
     #[inline]
-    pub(crate) fn next(&mut self, pause_at: u64) -> Result<Option<Head>, Failure> {
+    pub(crate) fn next(&mut self, pause_at: usize) -> Result<Option<Head>, Failure> {
         // A valid record that is buffered and within the budget is parsed in one step. All others
         // are read field by field, so errors do not depend on block boundaries.
-        if matches!(self.next_field, Field::Record) && self.position < pause_at {
+        if matches!(self.next_field, Field::Record) && self.work < pause_at {
             let bytes =
                 self.window.peek(base::varint::VARINT_BYTES_MAX).map_err(Failure::Stream)?;
-            let budget = usize::try_from(pause_at - self.position - 1).unwrap_or(usize::MAX);
+            let budget = pause_at - self.work - 1;
             let bytes = bytes.get(..budget.min(self.record_bytes_max)).unwrap_or(bytes);
             if let Some((head, rest)) = Head::parse(bytes) {
                 let size = bytes.len() - rest.len();
                 self.window.consume(size);
                 self.position += size as u64;
+                self.work += size * self.byte_work + work::RECORD;
                 return Ok(Some(head));
             }
         }
@@ -177,13 +198,14 @@ impl Scanner {
     #[inline(never)]
     pub(crate) fn next_with_key(
         &mut self,
-        pause_at: u64,
+        pause_at: usize,
         mut on_key: impl FnMut(&[u8], u64),
     ) -> Result<Option<Head>, Failure> {
         loop {
-            if self.position >= pause_at {
+            if self.work >= pause_at {
                 return Ok(None);
             }
+            self.work += work::FIELD;
             if self.skip > 0 {
                 match self.next_field {
                     Field::ValueSize => self.skip_chunk(&mut on_key)?,
@@ -289,6 +311,7 @@ impl Scanner {
         }
         self.window.consume(count);
         self.position += count as u64;
+        self.work += count * self.byte_work;
         Ok(())
     }
 

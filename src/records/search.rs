@@ -34,13 +34,13 @@ impl RecordSearch {
         Ok(Self { scanner: BatchScanner::new(batch)? })
     }
 
-    /// Scans about `budget_bytes` of uncompressed records. Call it again only after a pause.
+    /// Scans for about `budget` of work. Call it again only after a pause.
     pub fn advance(
         &mut self,
-        budget_bytes: usize,
+        budget: usize,
         matches: impl Fn(Offset, i64) -> bool,
     ) -> Result<SearchStep, BatchError> {
-        let pause_at = self.scanner.pause_after(budget_bytes);
+        let pause_at = self.scanner.pause_after(budget);
         while !self.scanner.is_done() {
             let next = self.scanner.next(pause_at, |_, _| ())?;
             let Some(head) = next else { return Ok(SearchStep::Paused) };
@@ -58,8 +58,13 @@ impl RecordSearch {
         self.scanner.large_window_bytes()
     }
 
-    /// The uncompressed bytes processed so far, also after an error.
-    pub fn plain_bytes(&self) -> u64 {
+    /// The work since the last call, also after an error.
+    pub fn take_work(&mut self) -> usize {
+        self.scanner.take_work()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn plain_bytes(&self) -> u64 {
         self.scanner.position()
     }
 }

@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use crate::batch::{Batch, next_batch_bytes};
 use crate::codec::Codec;
-use crate::decoders::Decoders;
 use crate::error::{BatchError, RecordError, RecordErrors, RejectedRecord};
 use crate::head::Head;
 use crate::header::{BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType};
+use crate::idle::IdleCodecs;
 use crate::record::{Context, Fields};
 use crate::scan::Scanner;
 
@@ -80,7 +80,7 @@ impl Batch {
 
     /// Starts to validate the records of a batch that passed [`Batch::check_produced`].
     pub fn check_records(&self, rules: &ProduceRules) -> Result<RecordsCheck, BatchError> {
-        self.check_records_with(rules, &mut Decoders::default())
+        self.check_records_with(rules, &mut IdleCodecs::default())
     }
 
     /// [`Batch::check_records`] with a decoder taken from `idle`. [`RecordsCheck::recycle`]
@@ -88,18 +88,14 @@ impl Batch {
     pub fn check_records_with(
         &self,
         rules: &ProduceRules,
-        idle: &mut Decoders,
+        idle: &mut IdleCodecs,
     ) -> Result<RecordsCheck, BatchError> {
         let source = if self.header().is_compressed() {
             Source::Stream(Scanner::new(self, rules.decompressed_record_bytes_max, idle)?)
         } else {
             Source::Plain { bytes: self.record_bytes(), position: 0 }
         };
-        Ok(RecordsCheck {
-            validator: Validator::new(self.header(), rules)?,
-            source,
-            plain_bytes: 0,
-        })
+        Ok(RecordsCheck { validator: Validator::new(self.header(), rules)?, source })
     }
 
     /// [`Batch::check_records`] in one step, without the state that pausing needs.
@@ -143,7 +139,6 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
 pub struct RecordsCheck {
     validator: Validator,
     source: Source,
-    plain_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -153,37 +148,44 @@ enum Source {
 }
 
 impl RecordsCheck {
-    /// Validates about `budget_bytes` of uncompressed records. Returns `None` if more remain. It
-    /// must not be called after a result or an error.
-    pub fn advance(&mut self, budget_bytes: usize) -> Result<Option<CheckedRecords>, BatchError> {
-        let pause_at = self.plain_bytes.saturating_add(budget_bytes as u64);
-        match &mut self.source {
-            Source::Plain { bytes, position } => {
-                let done = self.validator.plain(bytes, position, budget_bytes)?;
-                self.plain_bytes = *position as u64;
-                if !done {
-                    return Ok(None);
-                }
-            }
+    /// Validates for about `budget` of work. Returns `None` if records remain. It must not be
+    /// called after a result or an error.
+    pub fn advance(&mut self, budget: usize) -> Result<Option<CheckedRecords>, BatchError> {
+        let done = match &mut self.source {
+            Source::Plain { bytes, position } => self.validator.plain(bytes, position, budget)?,
             Source::Stream(scanner) => {
-                let stop_at = pause_at.min(DECOMPRESSED_BYTES_MAX + 1);
-                let done = self.validator.stream(scanner, stop_at);
-                self.plain_bytes = scanner.position();
-                let done = done?;
-                if self.plain_bytes > DECOMPRESSED_BYTES_MAX {
-                    return Err(BatchError::DecompressedTooLarge);
-                }
-                if !done {
-                    return Ok(None);
+                let pause_at = scanner.pause_after(budget);
+                loop {
+                    // A byte is at least one unit of work, so this stops soon after the limit.
+                    let room = DECOMPRESSED_BYTES_MAX + 1 - scanner.position();
+                    let stop_at = scanner.pause_after(room as usize).min(pause_at);
+                    let done = self.validator.stream(scanner, stop_at)?;
+                    if scanner.position() > DECOMPRESSED_BYTES_MAX {
+                        return Err(BatchError::DecompressedTooLarge);
+                    }
+                    if done || stop_at == pause_at {
+                        break done;
+                    }
                 }
             }
-        }
-        self.validator.finish(self.plain_bytes).map(Some)
+        };
+        done.then(|| self.validator.finish(self.plain_bytes())).transpose()
     }
 
     /// The uncompressed bytes processed so far, also after an error.
     pub fn plain_bytes(&self) -> u64 {
-        self.plain_bytes
+        match &self.source {
+            Source::Plain { position, .. } => *position as u64,
+            Source::Stream(scanner) => scanner.position(),
+        }
+    }
+
+    /// The work of decompression since the last call, also after an error.
+    pub fn take_work(&mut self) -> usize {
+        match &mut self.source {
+            Source::Plain { .. } => 0,
+            Source::Stream(scanner) => scanner.take_work(),
+        }
     }
 
     /// The memory that decompression takes if it continues, or 0 while that is at most 5 MB.
@@ -203,7 +205,7 @@ impl RecordsCheck {
     }
 
     /// Returns its decoder for reuse. The check may be finished, failed or incomplete.
-    pub fn recycle(self, idle: &mut Decoders) {
+    pub fn recycle(self, idle: &mut IdleCodecs) {
         if let Source::Stream(scanner) = self.source {
             scanner.recycle(idle);
         }
@@ -274,7 +276,7 @@ impl Validator {
     }
 
     /// Validates compressed records. Returns whether it reached the end.
-    fn stream(&mut self, scanner: &mut Scanner, stop_at: u64) -> Result<bool, BatchError> {
+    fn stream(&mut self, scanner: &mut Scanner, stop_at: usize) -> Result<bool, BatchError> {
         while self.index < self.count {
             match scanner.next(stop_at).map_err(|failure| failure.at(self.index))? {
                 Some(head) => self.record(head),

@@ -596,9 +596,11 @@ impl LogManager {
         }
         self.searches.run(cx.setup.tuning, |token, budget, is_contended| {
             if self.logs.get(token).is_some() {
+                let mut left = budget.left();
                 self.logs.run(cx, token, |log, _, effects, events| {
-                    log.scan_batches(budget, is_contended, effects, events);
+                    log.scan_batches(&mut left, is_contended, effects, events);
                 });
+                budget.spend(budget.left() - left);
             }
             match self.logs.get(token).filter(|log| log.batches_to_search() > 0) {
                 Some(log) if log.holds_batch() => Slice::Suspended,

@@ -32,5 +32,5 @@ pub use managed_log::{ManagedLog, StoredLog};
 pub use manager::{LogManager, LogUpdate, ReplicaEvent};
 pub use position_scan::{POSITIONS_PER_TURN, PositionScan};
 pub(crate) use table::LogTable;
-pub(crate) use time_slices::{BYTES_PER_TURN, Slice, SliceQueue, VALIDATIONS_MAX, arrival_budget};
+pub(crate) use time_slices::{AttemptQueue, Budget, Slice, SliceQueue, VALIDATIONS_MAX};
 pub(crate) use visits::Visits;

@@ -7,7 +7,7 @@ use base::{Instant, Loan, Map, MemoryWaiter, Now, SortedSet, Token};
 use bytes::Bytes;
 use commitlog::ProducerError;
 use protocol::ErrorCode;
-use records::{BatchHeader, Decoders};
+use records::{BatchHeader, IdleCodecs};
 use shard_messages::{AppendPartition, Appended, PartitionKey};
 
 use super::acks::{Slot, Waiter};
@@ -18,9 +18,7 @@ use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
 use crate::context::Context;
-use crate::logs::{
-    BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX, arrival_budget,
-};
+use crate::logs::{AttemptQueue, Budget, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
 use crate::rejections::{BatchSequence, Rejections};
 use crate::setup::Setup;
 
@@ -57,7 +55,9 @@ pub(super) struct LeaderAppender {
     /// Non-empty queues only. The home shards' memory budgets bound them: records stay charged
     /// until they are written.
     queues: Map<Token, Queue>,
-    /// Partitions whose first queued batch waits for validation time.
+    /// Partitions whose first batch found the turn's budget spent. They wait for no long batch.
+    unattempted: AttemptQueue,
+    /// Partitions with a batch whose validation takes more than a slice.
     validating: SliceQueue<VALIDATIONS_MAX>,
     /// Partitions whose queue waits until rolled segments are sealed. They delay no other.
     sealing: SortedSet<Token>,
@@ -65,9 +65,9 @@ pub(super) struct LeaderAppender {
     lacking_windows: VecDeque<(Token, usize)>,
     /// The place of the first of them in the node's queue.
     windows: MemoryWaiter,
-    /// Decompressed bytes that arriving requests may still use in this turn.
-    budget: usize,
-    decoders: Decoders,
+    /// For this turn's first attempts at batches.
+    budget: Budget,
+    codecs: IdleCodecs,
     pub(super) delegator: Delegator,
     pub(super) worker: Worker,
 }
@@ -86,12 +86,13 @@ impl LeaderAppender {
     pub(super) fn new(setup: &Setup) -> Self {
         Self {
             queues: Map::default(),
+            unattempted: AttemptQueue::default(),
             validating: SliceQueue::default(),
             sealing: SortedSet::new(),
             lacking_windows: VecDeque::new(),
             windows: setup.shared.windows.waiter(),
-            budget: BYTES_PER_TURN,
-            decoders: Decoders::default(),
+            budget: Budget::for_attempts(setup.tuning),
+            codecs: IdleCodecs::default(),
             delegator: Delegator::new(setup.tuning),
             worker: Worker::default(),
         }
@@ -124,22 +125,19 @@ impl LeaderAppender {
             && self.delegator.wants(
                 (log.config(), &partitions[token]),
                 &batch.part.records,
-                self.budget,
+                self.budget.spent(),
             )
         {
             self.enqueue(token, batch);
             self.delegator.resume_by(now.mono, token, now.mono);
         } else {
-            let (budget, decoders) = (&mut self.budget, &mut self.decoders);
-            match try_append(
-                now, logs, partitions, rejections, token, &batch, None, budget, decoders,
-            ) {
+            let (budget, codecs) = (&mut self.budget, &mut self.codecs);
+            match try_append(now, logs, partitions, rejections, token, &batch, None, budget, codecs)
+            {
                 Ok(state) => return state,
                 Err(validation) => {
-                    // Beyond the limit, the validation starts again when its turn comes.
-                    let kept = self.validating.has_capacity().then_some(validation);
-                    self.enqueue(token, batch).validation = kept;
-                    self.validating.push(token);
+                    self.enqueue(token, batch).validation = Some(validation);
+                    self.await_time(token);
                 }
             }
         }
@@ -155,12 +153,11 @@ impl LeaderAppender {
         purgatory: &mut ProducePurgatory,
         token: Token,
     ) {
-        let granted = if self.validating.has_capacity() { self.budget } else { 0 };
-        let mut left = granted;
-        let slice = self.drain(cx, logs, partitions, purgatory, token, &mut left, false);
-        self.budget -= granted - left;
+        let mut budget = std::mem::replace(&mut self.budget, Budget::new(0));
+        let slice = self.drain(cx, logs, partitions, purgatory, token, &mut budget, false);
+        self.budget = budget;
         if slice != Slice::Finished {
-            self.validating.push(token);
+            self.await_time(token);
         }
     }
 
@@ -173,6 +170,7 @@ impl LeaderAppender {
             if self.lacking_windows.is_empty() {
                 self.windows.cancel();
             }
+            self.unattempted.remove(token);
             self.validating.remove(token);
             self.sealing.remove(&token);
             logs.cancel_disk_wait(token);
@@ -198,7 +196,7 @@ impl LeaderAppender {
         if logs.may_have_blocked() || !self.queues.is_empty() || self.has_work() {
             self.run_queues(cx, logs, partitions, purgatory);
         }
-        self.budget = arrival_budget(cx.setup.tuning);
+        self.budget = Budget::for_attempts(cx.setup.tuning);
     }
 
     pub(super) fn has_queue(&self, token: Token) -> bool {
@@ -206,7 +204,7 @@ impl LeaderAppender {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.validating.is_empty() || self.worker.has_work()
+        !self.unattempted.is_empty() || !self.validating.is_empty() || self.worker.has_work()
     }
 
     #[inline]
@@ -220,7 +218,7 @@ impl LeaderAppender {
     #[cfg(test)]
     pub(super) fn decompression_windows(&self) -> usize {
         let validations = self.queues.values().filter_map(|queue| queue.validation.as_ref());
-        validations.filter(|validation| validation.has_window()).count()
+        validations.filter(|validation| validation.has_begun()).count()
     }
 
     #[inline(never)]
@@ -231,7 +229,7 @@ impl LeaderAppender {
         partitions: &mut Partitions,
         purgatory: &mut ProducePurgatory,
     ) {
-        self.worker.run(cx, &mut self.decoders);
+        self.worker.run(cx, &mut self.codecs);
         for token in self.delegator.take_waiting(cx.now.mono) {
             self.resume(cx, logs, partitions, purgatory, token);
         }
@@ -243,12 +241,33 @@ impl LeaderAppender {
                 self.resume(cx, logs, partitions, purgatory, token);
             }
         }
+        // Arriving batches cannot starve those that wait.
+        self.budget = Budget::for_attempts(cx.setup.tuning);
+        while self.budget.admits_batch()
+            && let Some(token) = self.unattempted.pop()
+        {
+            self.resume(cx, logs, partitions, purgatory, token);
+        }
         let mut validating = std::mem::take(&mut self.validating);
         validating.run(cx.setup.tuning, |token, budget, is_contended| {
             self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
         });
         self.validating = validating;
         self.borrow_windows(cx.now.mono);
+    }
+
+    /// Queues a partition whose validation has run out of its first budget.
+    fn await_time(&mut self, token: Token) {
+        let queue = self.queues.get_mut(&token).expect("the batch is queued");
+        if !queue.validation.as_ref().is_some_and(|it| it.has_begun()) {
+            queue.validation = None;
+            return self.unattempted.push(queue.batches[0].slot.request, token);
+        }
+        if !self.validating.has_capacity() {
+            // The validation starts again when its turn comes.
+            (queue.validation, queue.window) = (None, None);
+        }
+        self.validating.push(token);
     }
 
     fn borrow_windows(&mut self, now: Instant) {
@@ -277,18 +296,18 @@ impl LeaderAppender {
         partitions: &mut Partitions,
         purgatory: &mut ProducePurgatory,
         token: Token,
-        budget: &mut usize,
+        budget: &mut Budget,
         is_contended: bool,
     ) -> Slice {
         let queue = self.queues.get_mut(&token).filter(|_| !logs[token].is_loading());
         let Some(queue) = queue else { return Slice::Finished };
-        let granted = *budget;
+        let spent = budget.spent();
         while let Some(batch) = queue.batches.front() {
             // A batch that comes to wait for the disk returns its window.
             let (log, mut started, window) =
                 (&logs[token], queue.validation.take(), queue.window.take());
             if started.is_none() {
-                if is_contended && *budget < granted {
+                if is_contended && budget.spent() > spent {
                     return Slice::Yielded;
                 }
                 if log.has_seal_backlog() {
@@ -315,9 +334,9 @@ impl LeaderAppender {
                     Verdict::Local => {}
                 }
             }
-            let (rejections, decoders) = (purgatory.rejections(), &mut self.decoders);
+            let (rejections, codecs) = (purgatory.rejections(), &mut self.codecs);
             match try_append(
-                cx.now, logs, partitions, rejections, token, batch, started, budget, decoders,
+                cx.now, logs, partitions, rejections, token, batch, started, budget, codecs,
             ) {
                 Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
@@ -351,8 +370,8 @@ fn try_append(
     token: Token,
     ClientBatch { part, slot, guard }: &ClientBatch,
     started: Option<Box<Validation>>,
-    budget: &mut usize,
-    decoders: &mut Decoders,
+    budget: &mut Budget,
+    codecs: &mut IdleCodecs,
 ) -> Result<PartState, Box<Validation>> {
     let is_full = logs.space(logs[token].directory()).is_full();
     let (log, partition) = (logs.for_append(token), &partitions[token]);
@@ -369,7 +388,7 @@ fn try_append(
             Err(error) => return invalid(error),
         },
     };
-    let batch = match validation.advance(log.config(), now, budget, decoders) {
+    let batch = match validation.advance(log.config(), now, budget, codecs) {
         Ok(Some(max_timestamp)) => (validation.batch(), max_timestamp),
         Ok(None) => return Err(Box::new(validation)),
         Err(error) => return invalid(error),

@@ -7,12 +7,20 @@ use std::collections::VecDeque;
 
 use base::Map;
 use io_api::{Tunable, Tuning};
-use shard_messages::PartitionKey;
+use shard_messages::{AppendPartition, PartitionKey};
 
 use super::append::ClientBatch;
 
-/// Batches that one turn appends for large requests. Each costs a write.
+/// The [`weight`] that one turn appends for large requests.
 pub const APPENDS_PER_TURN: Tunable = Tunable::new("appends", 1, 256);
+/// Checking and writing this many bytes takes as long as a further write.
+const BYTES_PER_APPEND: usize = 8 << 10;
+
+/// The cost of a batch, in appends of small batches.
+#[inline]
+pub(super) fn weight(part: &AppendPartition) -> usize {
+    1 + part.records.len() / BYTES_PER_APPEND
+}
 
 /// The home shards' memory budgets bound it: records stay charged until they are written.
 #[derive(Debug, Default)]
@@ -20,7 +28,7 @@ pub(super) struct AppendBacklog {
     batches: VecDeque<ClientBatch>,
     /// How many of them each partition has.
     counts: Map<PartitionKey, usize>,
-    /// Batches of small requests that this turn has added. They extend its slice, or a steady
+    /// The weight that small requests have added in this turn. It extends the slice, or a steady
     /// stream of them could outrun the backlog.
     extra: usize,
 }
@@ -34,25 +42,25 @@ impl AppendBacklog {
         self.counts.contains_key(&key)
     }
 
-    /// Returns the batch if it need not wait. Its request has `request_len` batches.
+    /// Returns the batch if it need not wait. `request_weight` is that of its whole request.
     #[inline]
     pub(super) fn admit(
         &mut self,
         batch: ClientBatch,
-        request_len: usize,
+        request_weight: usize,
         tuning: Tuning,
     ) -> Option<ClientBatch> {
-        let is_small = request_len <= APPENDS_PER_TURN.count(tuning);
+        let is_small = request_weight <= APPENDS_PER_TURN.count(tuning);
         if is_small && (self.is_empty() || !self.counts.contains_key(&batch.part.key)) {
             return Some(batch);
         }
-        self.extra += usize::from(is_small);
+        self.extra += if is_small { weight(&batch.part) } else { 0 };
         self.push(batch);
         None
     }
 
-    /// How many batches to [`Self::pop`] in this turn.
-    pub(super) fn take_slice_len(&mut self, tuning: Tuning) -> usize {
+    /// The weight to [`Self::pop`] in this turn.
+    pub(super) fn take_slice_weight(&mut self, tuning: Tuning) -> usize {
         APPENDS_PER_TURN.count(tuning) + std::mem::take(&mut self.extra)
     }
 

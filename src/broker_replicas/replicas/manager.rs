@@ -26,7 +26,7 @@ use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Milestone, Slot, Waiter};
 use super::append::{ClientBatch, LeaderAppender};
-use super::append_backlog::AppendBacklog;
+use super::append_backlog::{self, AppendBacklog};
 use super::blocker::Blocker;
 use super::census::Census;
 use super::coordinator_feed::{CoordinatorFeed, PartitionEvent};
@@ -214,8 +214,8 @@ impl ReplicaManager {
         }
         self.operations.end_of_turn();
         if !self.backlog.is_empty() {
-            let count = self.backlog.take_slice_len(cx.setup.tuning);
-            self.append_from_backlog(cx, count);
+            let weight = self.backlog.take_slice_weight(cx.setup.tuning);
+            self.append_from_backlog(cx, weight);
         }
         let logs = self.storage.logs_mut();
         self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
@@ -331,13 +331,13 @@ impl ReplicaManager {
     fn append(&mut self, cx: &mut Context<'_>, from: Requester, mut append: AppendRequest) {
         let Some(request) = self.produces.park(cx, from, &append) else { return };
         self.expiry.schedule(cx.now.mono);
-        let count = append.partitions.len();
-        cx.mail.charge_work(from.shard, count);
+        cx.mail.charge_work(from.shard, append.partitions.len());
+        let weight = append.partitions.iter().map(append_backlog::weight).sum();
         for (index, part) in append.partitions.drain(..).enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
             if self.diversion.concerns(batch.part.key) {
                 self.divert_append(cx, from, batch);
-            } else if let Some(batch) = self.backlog.admit(batch, count, cx.setup.tuning) {
+            } else if let Some(batch) = self.backlog.admit(batch, weight, cx.setup.tuning) {
                 self.verify_and_append(cx, batch);
             }
         }
@@ -345,9 +345,11 @@ impl ReplicaManager {
     }
 
     #[cold]
-    fn append_from_backlog(&mut self, cx: &mut Context<'_>, count: usize) {
-        for _ in 0..count {
-            let Some(batch) = self.backlog.pop() else { break };
+    fn append_from_backlog(&mut self, cx: &mut Context<'_>, mut weight: usize) {
+        while weight > 0
+            && let Some(batch) = self.backlog.pop()
+        {
+            weight = weight.saturating_sub(append_backlog::weight(&batch.part));
             self.verify_and_append(cx, batch);
         }
     }

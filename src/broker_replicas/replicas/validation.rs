@@ -1,21 +1,19 @@
-//! Validation of a produced batch (`LogValidator`). One megabyte can decompress to gigabytes, so
-//! a validation can be suspended when its budget runs out.
+//! Validation of a produced batch (`LogValidator`). Decompressing or recompressing one megabyte can
+//! take seconds, so a validation is suspended when its budget runs out.
 
 use base::{Loan, Now, SharedMemory, TopicPartition};
 use bytes::Bytes;
 use protocol::ErrorCode;
 use records::{
-    Batch, BatchError, BatchHeader, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp,
+    Batch, BatchError, BatchHeader, CheckedRecords, Codec, Compression, IdleCodecs, MaxTimestamp,
     Rebuild, RecordsCheck, TimestampType,
 };
 use shard_messages::{AppendErrorDetails, Appended};
 
-use crate::logs::PartitionConfig;
+use crate::logs::{Budget, PartitionConfig};
 
-/// The cost of compressing a byte, relative to validating it.
-const REBUILD_COST: usize = 8;
-/// The cost of validating a decompressed byte, relative to appending one.
-const DECOMPRESSION_COST: usize = 2;
+/// The bytes that are appended in the time of one unit of work.
+const APPENDED_BYTES_PER_WORK: usize = 2;
 /// The weight that a [`ValidationCost`] leaves to the earlier batches.
 const COST_DECAY: f32 = 0.75;
 
@@ -32,7 +30,9 @@ enum Stage {
     Started,
     /// The records are being validated.
     Records(Box<RecordsCheck>),
-    /// The batch is being rebuilt with contiguous offsets or the topic's codec.
+    /// The records are valid, but need contiguous offsets or the topic's codec.
+    Checked(Compression, MaxTimestamp),
+    /// The batch is being rebuilt with those.
     Rebuild(Box<Rebuild>, MaxTimestamp),
     /// Another validation has accepted the batch.
     Accepted(MaxTimestamp),
@@ -76,25 +76,29 @@ impl Validation {
         Self { batch, stage: Stage::Accepted(max_timestamp), work: 0 }
     }
 
-    /// Processes up to `budget` decompressed bytes and deducts them. Uncompressed batches that need
-    /// no rebuild are free. Returns the header's timestamp once the batch is accepted, and must not
-    /// be called after that or after an error.
+    /// Works until `budget` is spent. Uncompressed batches that need no rebuild are free. Returns
+    /// the header's timestamp once the batch is accepted, and must not be called after that or
+    /// after an error.
     #[inline]
     pub(super) fn advance(
         &mut self,
         config: &PartitionConfig,
         now: Now,
-        budget: &mut usize,
-        decoders: &mut Decoders,
+        budget: &mut Budget,
+        codecs: &mut IdleCodecs,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
         if matches!(self.stage, Stage::Started) && !self.batch.header().is_compressed() {
             let checked = self.batch.check_uncompressed(&config.produce(now.wall_ms))?;
             if self.is_unchanged(config, &checked) {
                 return Ok(Some(max_timestamp(config, now, &checked)));
             }
-            self.rebuild(config, now, &checked)?;
+            if !budget.admits_batch() {
+                return Ok(None);
+            }
+            self.spend(budget, self.batch.size() / APPENDED_BYTES_PER_WORK);
+            return self.start_rebuild(config, now, &checked, budget, codecs);
         }
-        self.advance_stage(config, now, budget, decoders)
+        self.advance_stage(config, now, budget, codecs)
     }
 
     /// The batch to append, once it is accepted.
@@ -102,7 +106,7 @@ impl Validation {
         &self.batch
     }
 
-    /// The bytes that it has decompressed, plus a multiple of those that it has rebuilt.
+    /// What it has spent of its budgets.
     pub(super) fn work(&self) -> usize {
         self.work
     }
@@ -110,7 +114,7 @@ impl Validation {
     /// What it must borrow from the node to continue in a later turn.
     pub(super) fn large_window_bytes(&self) -> usize {
         match &self.stage {
-            Stage::Started | Stage::Accepted(_) => 0,
+            Stage::Started | Stage::Checked(..) | Stage::Accepted(_) => 0,
             Stage::Records(records) => records.large_window_bytes(),
             Stage::Rebuild(rebuild, _) => rebuild.large_window_bytes(),
         }
@@ -127,9 +131,8 @@ impl Validation {
         loan.is_some()
     }
 
-    /// Whether it holds a decompression window.
-    #[cfg(test)]
-    pub(super) fn has_window(&self) -> bool {
+    /// Whether a budget has admitted it.
+    pub(super) fn has_begun(&self) -> bool {
         !matches!(self.stage, Stage::Started)
     }
 
@@ -138,50 +141,37 @@ impl Validation {
         &mut self,
         config: &PartitionConfig,
         now: Now,
-        budget: &mut usize,
-        decoders: &mut Decoders,
+        budget: &mut Budget,
+        codecs: &mut IdleCodecs,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
-        if let Stage::Accepted(max_timestamp) = self.stage {
-            return Ok(Some(at_append(max_timestamp, now)));
-        }
-        if !matches!(self.stage, Stage::Rebuild(..)) {
-            if *budget == 0 {
-                return Ok(None);
+        let mut records = match std::mem::replace(&mut self.stage, Stage::Started) {
+            Stage::Accepted(max_timestamp) => return Ok(Some(at_append(max_timestamp, now))),
+            Stage::Started if !budget.admits_batch() => return Ok(None),
+            Stage::Started => {
+                self.batch.check_records_with(&config.produce(now.wall_ms), codecs)?
             }
-            let mut records = match std::mem::replace(&mut self.stage, Stage::Started) {
-                Stage::Records(records) => *records,
-                _ => self.batch.check_records_with(&config.produce(now.wall_ms), decoders)?,
-            };
-            let before = records.plain_bytes();
-            let checked = records.advance(*budget);
-            self.work += spend(budget, records.plain_bytes() - before);
-            let Some(checked) = checked.transpose() else {
-                self.stage = Stage::Records(Box::new(records));
-                return Ok(None);
-            };
-            records.recycle(decoders);
-            let checked = checked?;
-            if self.is_unchanged(config, &checked) {
-                return Ok(Some(max_timestamp(config, now, &checked)));
+            Stage::Records(records) => *records,
+            Stage::Checked(compression, max_timestamp) => {
+                let rebuild =
+                    Rebuild::new(&self.batch, compression, config.batch_bytes_max, codecs)?;
+                return self.rebuild(Box::new(rebuild), max_timestamp, budget, codecs);
             }
-            self.rebuild(config, now, &checked)?;
-        }
-        let Stage::Rebuild(rebuild, _) = &mut self.stage else {
-            unreachable!("only the rebuild is left")
+            Stage::Rebuild(rebuild, max_timestamp) => {
+                return self.rebuild(rebuild, max_timestamp, budget, codecs);
+            }
         };
-        let before = rebuild.plain_bytes();
-        let is_done = rebuild.advance(*budget / REBUILD_COST);
-        self.work += spend(budget, (rebuild.plain_bytes() - before) * REBUILD_COST as u64);
-        if !is_done? {
+        let checked = records.advance(budget.left());
+        self.spend(budget, records.take_work());
+        let Some(checked) = checked.transpose() else {
+            self.stage = Stage::Records(Box::new(records));
             return Ok(None);
-        }
-        let Stage::Rebuild(rebuild, max_timestamp) =
-            std::mem::replace(&mut self.stage, Stage::Started)
-        else {
-            unreachable!("the rebuild has just finished")
         };
-        self.batch = rebuild.finish()?;
-        Ok(Some(max_timestamp))
+        records.recycle(codecs);
+        let checked = checked?;
+        if self.is_unchanged(config, &checked) {
+            return Ok(Some(max_timestamp(config, now, &checked)));
+        }
+        self.start_rebuild(config, now, &checked, budget, codecs)
     }
 
     /// Whether a valid batch is appended as it was received.
@@ -189,18 +179,46 @@ impl Validation {
         checked.offsets_contiguous && target_compression(config, self.batch.header()).is_none()
     }
 
-    fn rebuild(
+    /// A rebuild that exceeds the budget leaves it to other batches, and begins with the next one.
+    #[inline(never)]
+    fn start_rebuild(
         &mut self,
         config: &PartitionConfig,
         now: Now,
         checked: &CheckedRecords,
-    ) -> Result<(), BatchError> {
+        budget: &mut Budget,
+        codecs: &mut IdleCodecs,
+    ) -> Result<Option<MaxTimestamp>, BatchError> {
         let compression = target_compression(config, self.batch.header());
         let compression =
             compression.unwrap_or(self.batch.header().codec().unwrap_or(Codec::None).into());
-        let rebuild = Rebuild::new(&self.batch, compression, config.batch_bytes_max)?;
-        self.stage = Stage::Rebuild(Box::new(rebuild), max_timestamp(config, now, checked));
-        Ok(())
+        self.stage = Stage::Checked(compression, max_timestamp(config, now, checked));
+        if compression.work(checked.plain_bytes as usize) > budget.left() {
+            return Ok(None);
+        }
+        self.advance_stage(config, now, budget, codecs)
+    }
+
+    fn rebuild(
+        &mut self,
+        mut rebuild: Box<Rebuild>,
+        max_timestamp: MaxTimestamp,
+        budget: &mut Budget,
+        codecs: &mut IdleCodecs,
+    ) -> Result<Option<MaxTimestamp>, BatchError> {
+        let is_done = rebuild.advance(budget.left());
+        self.spend(budget, rebuild.take_work());
+        if !is_done? {
+            self.stage = Stage::Rebuild(rebuild, max_timestamp);
+            return Ok(None);
+        }
+        self.batch = rebuild.finish(codecs)?;
+        Ok(Some(max_timestamp))
+    }
+
+    fn spend(&mut self, budget: &mut Budget, work: usize) {
+        budget.spend(work);
+        self.work += work;
     }
 }
 
@@ -215,7 +233,7 @@ pub(super) fn target_compression(
 
 /// Converts [`Validation::work`] to the unit in which a shard divides its busy time.
 pub(super) fn core_work(work: usize) -> usize {
-    work * DECOMPRESSION_COST
+    work * APPENDED_BYTES_PER_WORK
 }
 
 /// The Produce result of an invalid batch.
@@ -245,12 +263,6 @@ fn at_append(max_timestamp: MaxTimestamp, now: Now) -> MaxTimestamp {
         MaxTimestamp::LogAppendTime(_) => MaxTimestamp::LogAppendTime(now.wall_ms),
         other => other,
     }
-}
-
-fn spend(budget: &mut usize, bytes: u64) -> usize {
-    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-    *budget = budget.saturating_sub(bytes);
-    bytes
 }
 
 #[cfg(test)]
@@ -285,10 +297,10 @@ mod tests {
     ) -> (Batch, MaxTimestamp, usize) {
         let mut check = Validation::start(config, NOW, records).expect("the batch is valid");
         let mut pauses = 0;
-        let decoders = &mut Decoders::default();
+        let codecs = &mut IdleCodecs::default();
         loop {
-            let mut budget = slice;
-            match check.advance(config, NOW, &mut budget, decoders).expect("the batch is valid") {
+            let mut budget = Budget::new(slice);
+            match check.advance(config, NOW, &mut budget, codecs).expect("the batch is valid") {
                 Some(max_timestamp) => return (check.batch, max_timestamp, pauses),
                 None => pauses += 1,
             }
@@ -300,12 +312,14 @@ mod tests {
         const SLICE: usize = 8_000;
         let plain_bytes = RECORDS * RECORD_BYTES;
         let (gzip, zstd) = (Compression::Gzip { level: 1 }, Compression::Zstd { level: 1 });
-        let walk = plain_bytes / SLICE;
+        // A record also costs its framing and its parsing.
+        let walk = (plain_bytes + RECORDS * 30) / SLICE;
+        let rebuild = gzip.work(plain_bytes) / SLICE;
         for (sent, wanted, pauses_min) in [
             (Compression::None, None, 0),
             (zstd, None, walk),
-            (zstd, Some(gzip), walk + walk * REBUILD_COST),
-            (Compression::None, Some(gzip), walk * REBUILD_COST),
+            (zstd, Some(gzip), 2 * walk + rebuild),
+            (Compression::None, Some(gzip), walk + rebuild),
         ] {
             let (config, records) = (config(wanted), batch(sent));
             let (whole, whole_timestamp, none) = check(&config, &records, usize::MAX);
@@ -322,16 +336,22 @@ mod tests {
     #[test]
     fn only_uncompressed_batches_pass_without_a_budget() {
         let config = config(None);
-        let decoders = &mut Decoders::default();
+        let codecs = &mut IdleCodecs::default();
         let mut plain =
             Validation::start(&config, NOW, &batch(Compression::None)).expect("the batch is valid");
         assert!(
-            plain.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_some()
+            plain
+                .advance(&config, NOW, &mut Budget::new(0), codecs)
+                .expect("the batch is valid")
+                .is_some()
         );
         let mut packed =
             Validation::start(&config, NOW, &batch(Compression::Lz4)).expect("the batch is valid");
         assert!(
-            packed.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_none()
+            packed
+                .advance(&config, NOW, &mut Budget::new(0), codecs)
+                .expect("the batch is valid")
+                .is_none()
         );
         assert!(matches!(packed.stage, Stage::Started), "it has no window yet");
     }

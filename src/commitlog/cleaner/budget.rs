@@ -1,45 +1,33 @@
 //! Limits the cleaning work of one turn.
 
-/// The fixed cost of a record.
-const RECORD_BYTES: u64 = 64;
-/// The approximate cost of compressing a byte, relative to decompressing it.
-const WRITE_FACTOR: u64 = 4;
+/// Hashing a record's key and finding it in the offset map.
+const RECORD_WORK: usize = 64;
 
-/// The remaining work, in uncompressed bytes read.
+/// The remaining work, in the unit of the crate `records`.
 #[derive(Debug)]
 pub(crate) struct CleaningBudget {
-    bytes: u64,
+    work: usize,
 }
 
 impl CleaningBudget {
-    pub(crate) fn new(bytes: usize) -> Self {
-        Self { bytes: bytes as u64 }
+    pub(crate) fn new(work: usize) -> Self {
+        Self { work }
     }
 
     /// Charges for reading a record, or a part of one.
-    pub(crate) fn reads(&mut self, bytes: u64) {
-        self.spend(RECORD_BYTES.saturating_add(bytes));
+    pub(crate) fn reads(&mut self, work: usize) {
+        self.spend(RECORD_WORK + work);
     }
 
-    /// Charges for reading and recompressing.
-    pub(crate) fn writes(&mut self, bytes: u64) {
-        self.spend(bytes.saturating_mul(1 + WRITE_FACTOR));
+    pub(crate) fn spend(&mut self, work: usize) {
+        self.work = self.work.saturating_sub(work);
     }
 
     pub(crate) fn left(&self) -> usize {
-        usize::try_from(self.bytes).unwrap_or(usize::MAX)
-    }
-
-    /// The bytes that may be recompressed; positive unless the budget is spent.
-    pub(crate) fn left_to_write(&self) -> usize {
-        usize::try_from(self.bytes.div_ceil(1 + WRITE_FACTOR)).unwrap_or(usize::MAX)
+        self.work
     }
 
     pub(crate) fn is_spent(&self) -> bool {
-        self.bytes == 0
-    }
-
-    fn spend(&mut self, bytes: u64) {
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.work == 0
     }
 }

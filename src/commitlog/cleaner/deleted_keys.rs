@@ -11,7 +11,7 @@ use io_api::Tuning;
 use records::StoredBatch;
 
 use super::patch::open_abort;
-use super::scan::TURN_PLAIN_BYTES;
+use super::scan::TURN_WORK;
 use super::{
     CleaningBudget, CopiedBatches, Corruption, Fate, Filter, Filtered, Filtering, LastRecord,
     OffsetMap, Ordered, OrderedKeys,
@@ -71,7 +71,7 @@ impl DeletedKeys {
 
     /// Adds one turn's share of the tombstones. Returns whether the pass is complete.
     pub fn collect(&mut self, pass: &mut KeyPass) -> bool {
-        let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(self.tuning));
+        let mut budget = CleaningBudget::new(TURN_WORK.count(self.tuning));
         while let Some(StoredBatch { batch, .. }) = pass.copy.batches.get(pass.next) {
             let header = batch.header();
             let abort = open_abort(&pass.copy.aborted, header);
@@ -115,7 +115,7 @@ impl DeletedKeys {
 
     /// Removes one turn's share of the superseded records. Returns whether the pass is complete.
     pub fn remove_from(&self, pass: &mut KeyPass) -> bool {
-        let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(self.tuning));
+        let mut budget = CleaningBudget::new(TURN_WORK.count(self.tuning));
         while let Some(stored) = pass.copy.batches.get_mut(pass.next) {
             let header = *stored.batch.header();
             let is_affected = !header.is_control() && Some(header.base_offset) < self.map.latest();

@@ -153,9 +153,8 @@ impl Filter<'_> {
         if budget.is_spent() {
             return Ok(None);
         }
-        let before = writing.plain_bytes();
-        let is_done = writing.advance(budget.left_to_write(), |index| tally.stays(index))?;
-        budget.writes(writing.plain_bytes() - before);
+        let is_done = writing.advance(budget.left(), |index| tally.stays(index))?;
+        budget.spend(writing.take_work());
         if !is_done {
             return Ok(None);
         }

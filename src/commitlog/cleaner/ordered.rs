@@ -72,10 +72,9 @@ impl OrderedKeys {
         if budget.is_spent() {
             return Ok(Ordered::Paused);
         }
-        let before = self.keys.plain_bytes();
         let hasher = &mut self.hasher;
         let keyed = self.keys.advance(budget.left(), |piece, left| hasher.push(piece, left))?;
-        budget.reads(self.keys.plain_bytes() - before);
+        budget.reads(self.keys.take_work());
         let (offset, has_key, has_value) = match keyed {
             KeyScanStep::Paused => return Ok(Ordered::Paused),
             KeyScanStep::Done => return Ok(Ordered::Over),

@@ -16,8 +16,8 @@ use crate::segments::Segments;
 
 /// The size of the smallest read.
 const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
-/// The uncompressed bytes that one turn processes, in about a millisecond.
-pub(super) const TURN_PLAIN_BYTES: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
+/// The work of one turn. Its last step can add a block of Zstandard, which takes a millisecond.
+pub(super) const TURN_WORK: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 
 #[derive(Debug)]
 pub(super) struct Scan {
@@ -186,7 +186,7 @@ impl Scan {
             return Err(format!("cannot read beyond byte {}", cursor.position));
         }
         let mut rest = std::mem::take(&mut self.unprocessed);
-        let mut budget = CleaningBudget::new(TURN_PLAIN_BYTES.count(cx.segments.tuning()));
+        let mut budget = CleaningBudget::new(TURN_WORK.count(cx.segments.tuning()));
         while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
             if budget.is_spent() {
                 self.unprocessed = rest;

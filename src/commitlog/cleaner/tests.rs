@@ -717,12 +717,13 @@ fn clean_in_turns(records: i64, value_bytes: usize, superseded: u8) -> usize {
 
 #[test]
 fn a_highly_compressed_batch_is_cleaned_over_several_turns() {
-    // Each of the eight is mapped, filtered and copied, and compression costs extra.
+    // Each of the eight takes two turns to be mapped and two to be filtered. Then it takes two to
+    // be skipped, or one for each of its four blocks to be compressed.
     let turns = clean_in_turns(8, 1 << 19, 3);
-    assert!((80..130).contains(&turns), "{turns} turns");
+    assert!((58..64).contains(&turns), "{turns} turns");
     // However large a record is.
     let turns = clean_in_turns(2, 150 << 20, 1);
-    assert!(turns > 6000, "{turns} turns");
+    assert!(turns > 4100, "{turns} turns");
 }
 
 #[test]

@@ -273,10 +273,8 @@ impl BatchScan {
             Some(records) => records,
             empty => empty.insert(RecordSearch::new(&self.batch)?),
         };
-        let before = records.plain_bytes();
         let searched = records.advance(*budget, matches);
-        let used = usize::try_from(records.plain_bytes() - before).unwrap_or(usize::MAX);
-        *budget = budget.saturating_sub(used);
+        *budget = budget.saturating_sub(records.take_work());
         searched
     }
 }

@@ -423,7 +423,8 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
         assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert_eq!(search.plain_bytes(), check.plain_bytes());
 
-        let mut rebuild = Rebuild::new(&bomb, codec.into(), bomb.size()).unwrap();
+        let idle = &mut IdleCodecs::default();
+        let mut rebuild = Rebuild::new(&bomb, codec.into(), bomb.size(), idle).unwrap();
         let mut pauses = 0;
         while !rebuild.advance(SLICE_BYTES).unwrap() {
             pauses += 1;
@@ -431,7 +432,7 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
         }
         assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert_eq!(rebuild.plain_bytes(), check.plain_bytes());
-        let rebuilt = rebuild.finish().unwrap();
+        let rebuilt = rebuild.finish(idle).unwrap();
         let checked = rebuilt.check_records(&rules).unwrap().finish().unwrap();
         assert_eq!(checked.plain_bytes, check.plain_bytes());
     }

@@ -1,18 +1,27 @@
 //! Reused decoders behave like new ones, and every way of validating a batch gives the same result.
 
+use std::io::Write;
+
 use base::Offset;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::against_kafka::{RULES, batch, header_of_one, record_of_zeros, with_records};
 use crate::codec::{Compressor, Window};
-use crate::decoders::KEPT_BYTES_MAX;
+use crate::idle::KEPT_BYTES_MAX;
 use crate::*;
 
 fn compress(codec: Codec, plain: &[u8]) -> Vec<u8> {
     let mut compressor = Compressor::new(codec.into(), Vec::new());
     compressor.write(plain);
     compressor.finish()
+}
+
+/// A frame as the Java producer writes it.
+fn zstd_without_size(plain: &[u8]) -> Vec<u8> {
+    let mut encoder = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL_DEFAULT).unwrap();
+    encoder.write_all(plain).unwrap();
+    encoder.finish().unwrap()
 }
 
 /// Mostly nothing; otherwise a changed byte, or a truncation.
@@ -51,6 +60,7 @@ prop_compose! {
         let parts = plain.chunks(plain.len().div_ceil(if is_split { 2 } else { 1 }));
         let frames = parts.map(|part| match codec {
             Codec::Zstd if declares_size => zstd::bulk::compress(part, 3).unwrap(),
+            Codec::Zstd => zstd_without_size(part),
             _ => compress(codec, part),
         });
         let mut header = *built.header();
@@ -63,7 +73,7 @@ fn check(
     batch: &Batch,
     rules: &ProduceRules,
     slice: usize,
-    idle: &mut Decoders,
+    idle: &mut IdleCodecs,
 ) -> Result<CheckedRecords, BatchError> {
     let mut check = batch.check_records_with(rules, idle)?;
     loop {
@@ -74,7 +84,7 @@ fn check(
     }
 }
 
-fn decompress(codec: Codec, stream: &[u8], idle: &mut Decoders) -> Result<Vec<u8>, String> {
+fn decompress(codec: Codec, stream: &[u8], idle: &mut IdleCodecs) -> Result<Vec<u8>, String> {
     let mut window = Window::reusing(codec, stream.to_vec().into(), idle).unwrap();
     let plain = window.peek(usize::MAX).map(<[u8]>::to_vec).map_err(|error| error.to_string());
     window.recycle(idle);
@@ -86,9 +96,9 @@ proptest! {
     fn reused_decoders_behave_like_new_ones(
         steps in prop::collection::vec((any_batch(), 0..3, 0..100_usize), 1..12),
     ) {
-        let idle = &mut Decoders::default();
+        let idle = &mut IdleCodecs::default();
         for (batch, action, budget) in steps {
-            let new = &mut Decoders::default();
+            let new = &mut IdleCodecs::default();
             match action {
                 0 => {
                     let mut abandoned = batch.check_records_with(&RULES, idle).unwrap();
@@ -119,7 +129,7 @@ proptest! {
             true => batch.check_records(&rules).unwrap().finish(),
             false => batch.check_uncompressed(&rules),
         };
-        prop_assert_eq!(whole, check(&batch, &rules, 1, &mut Decoders::default()));
+        prop_assert_eq!(whole, check(&batch, &rules, 1, &mut IdleCodecs::default()));
     }
 }
 
@@ -127,7 +137,7 @@ proptest! {
 fn consecutive_members_and_frames_are_one_stream() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
         let mut stream = ["one", "", "two"].map(|it| compress(codec, it.as_bytes())).concat();
-        let idle = &mut Decoders::default();
+        let idle = &mut IdleCodecs::default();
         assert_eq!(decompress(codec, &stream, idle).unwrap(), b"onetwo", "{codec}");
         stream.push(0);
         assert!(decompress(codec, &stream, idle).is_err(), "{codec}");
@@ -135,7 +145,7 @@ fn consecutive_members_and_frames_are_one_stream() {
 }
 
 fn zstd_with_window(plain: &[u8], window_log: u8) -> Vec<u8> {
-    let mut frame = compress(Codec::Zstd, plain);
+    let mut frame = zstd_without_size(plain);
     frame[5] = (window_log - 10) << 3;
     frame
 }
@@ -147,7 +157,7 @@ fn an_earlier_window_does_not_admit_a_match_beyond_the_declared_one() {
     let (valid, invalid) = (zstd_with_window(&plain, 21), zstd_with_window(&plain, 17));
     let in_second_frame = [zstd_with_window(b"first", 17), valid.clone()].concat();
     for earlier in [valid, in_second_frame] {
-        let idle = &mut Decoders::default();
+        let idle = &mut IdleCodecs::default();
         assert!(decompress(Codec::Zstd, &earlier, idle).is_ok());
         assert!(decompress(Codec::Zstd, &invalid, idle).is_err());
     }
@@ -156,12 +166,12 @@ fn an_earlier_window_does_not_admit_a_match_beyond_the_declared_one() {
 #[test]
 fn only_small_decoders_are_kept() {
     for (window_log, is_kept) in [(22, true), (23, false)] {
-        let idle = &mut Decoders::default();
+        let idle = &mut IdleCodecs::default();
         decompress(Codec::Zstd, &zstd_with_window(b"text", window_log), idle).unwrap();
         assert_eq!(idle.zstd.is_some(), is_kept);
     }
     for (bytes, is_kept) in [(KEPT_BYTES_MAX, true), (KEPT_BYTES_MAX + 1, false)] {
-        let idle = &mut Decoders::default();
+        let idle = &mut IdleCodecs::default();
         decompress(Codec::Snappy, &snappy_block(&vec![0; bytes]), idle).unwrap();
         assert_eq!(idle.buffer.capacity() > 0, is_kept);
     }
@@ -175,7 +185,8 @@ fn validation_and_rebuild_pause_within_a_large_block() {
     plain.extend(body);
     let batch = batch(&with_records(header_of_one(Compression::Snappy), &snappy_block(&plain)));
     let mut check = batch.check_records(&RULES).unwrap();
-    let mut rebuild = Rebuild::new(&batch, Compression::Lz4, usize::MAX).unwrap();
+    let idle = &mut IdleCodecs::default();
+    let mut rebuild = Rebuild::new(&batch, Compression::Lz4, usize::MAX, idle).unwrap();
     assert_eq!((check.advance(1000), rebuild.advance(1000)), (Ok(None), Ok(false)));
     assert!(check.plain_bytes().max(rebuild.plain_bytes()) < 20_000);
 }
@@ -190,7 +201,7 @@ fn a_buffered_record_with_many_headers_is_checked_in_slices() {
     let headers = &vec![RecordHeader { key: b"", value: None }; 10_000];
     builder.append(&NewRecord { timestamp: 0, key: None, value: None, headers });
     let batch = builder.build();
-    let mut check = batch.check_records_with(&RULES, &mut Decoders::default()).unwrap();
+    let mut check = batch.check_records_with(&RULES, &mut IdleCodecs::default()).unwrap();
     let pauses = (0..).take_while(|_| check.advance(1_000).unwrap().is_none()).count();
     assert!(pauses >= 19, "20,000 bytes with {pauses} pauses");
 }

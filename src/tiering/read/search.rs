@@ -16,7 +16,7 @@ use super::verifier::BATCH_COST_BYTES;
 
 /// How much is verified at a time.
 const STEP_BYTES: Tunable = Tunable::new("remote search step", 1, 16 << 10);
-/// How much more a byte of records costs to decode than to checksum.
+/// The bytes that are checksummed in the time of one unit of a record search's work.
 const DECODING_COST: usize = 4;
 
 /// What a search looks for.
@@ -224,9 +224,9 @@ impl Scan {
                 empty.insert(RecordSearch::new(&stored.expect("the batch is whole").batch)?)
             }
         };
-        let (before, budget) = (records.plain_bytes(), turn.budget / DECODING_COST + 1);
+        let budget = turn.budget / DECODING_COST + 1;
         let step = records.advance(budget, |offset, time| offset >= self.from && observe(time));
-        turn.spend((records.plain_bytes() - before) as usize * DECODING_COST);
+        turn.spend(records.take_work() * DECODING_COST);
         step
     }
 }

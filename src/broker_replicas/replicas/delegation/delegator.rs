@@ -13,14 +13,14 @@ use telemetry::Delegations;
 
 use super::job::{Assignment, Job, SLICE};
 use crate::context::Context;
-use crate::logs::{PartitionConfig, arrival_budget};
+use crate::logs::PartitionConfig;
 use crate::replicas::partition::Partition;
 use crate::replicas::validation::{Validation, target_compression};
 use crate::setup::Setup;
 
 /// How much less busy than the owner a worker must be, in millionths of a core.
 const LOAD_GAP_MIN: Tunable = Tunable::new("delegation", 1, 250_000);
-/// What a delegation must save, in decompressed bytes, to be worth two messages and a wake-up. It
+/// The work that a delegation must save to be worth two messages and a wake-up. It
 /// shares its name with the gap, so that a simulation lowers both or neither.
 const SAVING_MIN: Tunable = Tunable::new("delegation", 1, 32 << 10);
 /// A shard with this load takes no batches of others.
@@ -31,7 +31,7 @@ pub(crate) const LOOKAHEAD_MAX: usize = 64;
 const OWN_JOBS_MAX: usize = 2;
 /// How long a worker gets no batch after it has missed a deadline.
 pub(crate) const EXCLUSION: Duration = Duration::from_secs(1);
-/// A compressor of a higher level takes too much memory to run on every shard.
+/// A higher level would fill the idle shards with steps of several milliseconds.
 const ZSTD_LEVEL_MAX: i32 = 9;
 
 #[derive(Debug)]
@@ -131,10 +131,9 @@ impl Delegator {
         &self,
         (config, partition): (&PartitionConfig, &Partition),
         records: &Bytes,
-        budget_left: usize,
+        spent: usize,
     ) -> bool {
-        let validated = arrival_budget(self.tuning).saturating_sub(budget_left);
-        let room = SLICE.count(self.tuning).saturating_sub(validated);
+        let room = SLICE.count(self.tuning).saturating_sub(spent);
         self.worthwhile_work(config, partition, records).is_some_and(|work| work > room)
     }
 

@@ -11,7 +11,7 @@ use records::{Batch, MaxTimestamp};
 
 use crate::logs::PartitionConfig;
 
-/// Decompressed bytes of delegated batches that a shard processes per turn.
+/// The work that a shard does on delegated batches per turn.
 pub(crate) const SLICE: Tunable = Tunable::new("delegated slice", 20, 128 << 10);
 /// The owner takes a batch back if its worker has made no progress for this long.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(10);

@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::task::Poll;
 
 use base::{Loan, Token};
-use records::Decoders;
+use records::IdleCodecs;
 use shard_messages::Request;
 
 use super::job::{Accepted, Assignment, Job, SLICE};
 use crate::context::Context;
+use crate::logs::Budget;
 use crate::replicas::validation::{Validation, core_work};
 use crate::shared_state::SharedState;
 
@@ -42,14 +43,14 @@ impl Worker {
         std::mem::take(&mut self.foreign_work)
     }
 
-    pub(crate) fn run(&mut self, cx: &mut Context<'_>, decoders: &mut Decoders) {
-        let mut budget = SLICE.count(cx.setup.tuning);
-        while let Some(first) = self.assignments.front().filter(|_| budget > 0) {
-            let (owner, before) = (first.owner, budget);
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>, codecs: &mut IdleCodecs) {
+        let mut budget = Budget::new(SLICE.count(cx.setup.tuning));
+        while let Some(first) = self.assignments.front().filter(|_| budget.left() > 0) {
+            let (owner, before) = (first.owner, budget.spent());
             if let Some(job) = first.job.upgrade() {
-                let result = self.advance(&cx.setup.shared, &job, &mut budget, decoders);
+                let result = self.advance(&cx.setup.shared, &job, &mut budget, codecs);
                 if owner != cx.setup.shard {
-                    self.foreign_work += core_work(before - budget) as u64;
+                    self.foreign_work += core_work(budget.spent() - before) as u64;
                 }
                 let Poll::Ready(outcome) = result else { break };
                 job.outcome.get_or_init(|| outcome);
@@ -70,15 +71,15 @@ impl Worker {
         &mut self,
         shared: &SharedState,
         job: &Job,
-        budget: &mut usize,
-        decoders: &mut Decoders,
+        budget: &mut Budget,
+        codecs: &mut IdleCodecs,
     ) -> Poll<Option<Accepted>> {
         let start =
             || Some((Validation::start(&job.config, job.created, &job.records).ok()?, None));
         let Some((mut validation, mut window)) = self.running.take().or_else(start) else {
             return Poll::Ready(None);
         };
-        match validation.advance(&job.config, job.created, budget, decoders) {
+        match validation.advance(&job.config, job.created, budget, codecs) {
             Err(_) => Poll::Ready(None),
             Ok(Some(max_timestamp)) => {
                 let (batch, work) = (validation.batch().clone(), validation.work());

@@ -25,10 +25,10 @@ use super::operations::OPERATIONS_PER_SLICE;
 use super::{APPENDS_PER_TURN, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
-use crate::logs::{BYTES_PER_TURN, ReplicaEvent, VALIDATIONS_MAX};
+use crate::logs::{ReplicaEvent, VALIDATIONS_MAX};
 use crate::replicas::FollowerLogs;
 
-const BOMB_BYTES: usize = 4 * BYTES_PER_TURN;
+const BOMB_BYTES: usize = 4 * WORK_PER_TURN;
 const BOMB_RECORDS: i32 = 128;
 /// Only the last record of a [`bomb`] has this timestamp.
 const LAST_TIMESTAMP: i64 = 1_000;
@@ -323,7 +323,7 @@ fn a_long_validation_delays_only_its_own_partition() {
     test.produce(1, 3, batch(b"another partition"));
     test.turn();
     assert_eq!(test.results(), (vec![(3, OK, 0)], 2));
-    let (turns, expected) = (1 + test.run(), (BOMB_BYTES - BYTES_PER_TURN) / BYTES_PER_SLICE);
+    let (turns, expected) = (1 + test.run(), (BOMB_BYTES - WORK_PER_TURN) / WORK_PER_SLICE);
     assert!((expected..expected + 3).contains(&turns), "{turns} turns");
     assert_eq!(test.results(), (vec![(1, OK, 0), (2, OK, BOMB_RECORDS.into())], 0));
 }
@@ -338,7 +338,9 @@ fn validations_share_a_fixed_budget_per_turn() {
         expected.push((number as u64, OK, i64::from(sequence)));
     }
     let turns = test.run();
-    let ideal = expected.len() * BOMB_BYTES / (VALIDATIONS_MAX * BYTES_PER_SLICE);
+    // The first turn has a budget for arriving batches, and one for those that found it spent.
+    let sliced = expected.len() * BOMB_BYTES - 2 * WORK_PER_TURN;
+    let ideal = sliced / (VALIDATIONS_MAX * WORK_PER_SLICE);
     assert!((ideal - 1..ideal + ideal / 5).contains(&turns), "{turns} turns");
     let mut results = test.shard.appended();
     results.sort_by_key(|result| result.0);
@@ -348,11 +350,51 @@ fn validations_share_a_fixed_budget_per_turn() {
 }
 
 #[test]
+fn slow_recompression_runs_one_block_per_turn_and_delays_no_short_batch() {
+    const BLOCKS: usize = 8;
+    let mut test = Fixture::new(1);
+    for index in 1..=MANY {
+        let settings = [("compression.type", "zstd"), ("compression.zstd.level", "22")];
+        let log = new_log(index, config(&settings));
+        test.replicas.add_partition(&mut test.shard.cx(), log, &state(&[1], 1, 0));
+    }
+    test.finish_io();
+    (1..=MANY).for_each(|index| test.produce(index, 1, batch(&[7; BLOCKS * 8_100])));
+    // This uses up the budget of the arriving batches.
+    test.add("t", MANY + 1);
+    test.finish_io();
+    test.produce(MANY + 1, 1, bomb(0));
+    let mut short = BatchBuilder::new(Offset(0), Compression::Lz4);
+    short.append(&NewRecord { timestamp: 1_000, ..NewRecord::default() });
+    test.produce(0, 2, short.build().bytes().clone());
+    test.turn();
+    assert_eq!(test.results(), (vec![(2, OK, 0)], MANY as usize + 1));
+    let turns = test.run();
+    assert!(turns >= MANY as usize * BLOCKS, "{turns} turns");
+    assert_eq!(test.results(), (vec![(1, OK, 0); MANY as usize + 1], 0));
+    assert_eq!(test.windows().used(), 0);
+}
+
+#[test]
+fn a_request_of_many_megabytes_takes_several_turns() {
+    let mut test = Fixture::new(8);
+    let records = batch(&vec![7; 1_000_000]);
+    let mut request = append_request(0, records.clone());
+    (1..8).for_each(|it| request.partitions.extend(append_request(it, records.clone()).partitions));
+    test.request(1, Request::Append(request));
+    test.turn();
+    let written = test.replicas.logs().iter().filter(|(_, log)| log.end_offset() > Offset(0));
+    assert_eq!(written.count(), 3);
+    test.run();
+    assert_eq!(test.results(), (vec![(1, OK, 0)], 0));
+}
+
+#[test]
 fn searches_decompress_one_at_a_time() {
     let mut test = Fixture::with_bombs(MANY);
     test.search(MANY, 2);
     let (turns, searches) = (test.run(), 2 * MANY as usize);
-    let least = searches * BOMB_BYTES / BYTES_PER_SLICE;
+    let least = searches * BOMB_BYTES / WORK_PER_SLICE;
     assert!((least..least + 2 * searches).contains(&turns), "{turns} turns");
     let found = test.shard.outputs().into_iter().map(|it| ListOffset::unpack(it.unwrap()).offset);
     assert_eq!(found.collect::<Vec<_>>(), vec![Offset(i64::from(BOMB_RECORDS) - 1); searches]);
@@ -364,7 +406,7 @@ fn searches_do_not_delay_validations() {
     test.search(MANY, 2);
     assert!((0..3).all(|_| test.turn()));
     test.produce(0, 7, bomb(BOMB_RECORDS));
-    assert!((0..BOMB_BYTES / BYTES_PER_SLICE).all(|_| test.turn()));
+    assert!((0..BOMB_BYTES / WORK_PER_SLICE).all(|_| test.turn()));
     assert_eq!(test.results(), (vec![(7, OK, BOMB_RECORDS.into())], 1));
     test.run();
     assert_eq!(test.shard.outputs().len(), 2 * MANY as usize);

@@ -258,8 +258,14 @@ fn a_batch_beyond_the_budget_is_verified_over_several_turns() {
 #[test]
 fn searches_keep_one_window_and_borrow_it_from_the_node_if_it_is_large() {
     let (mut log, windows) = (Log::uniform(1, 1), SharedMemory::new(12 * MIB));
-    log.compression = Compression::Zstd { level: 17 };
+    log.compression = Compression::Zstd { level: 1 };
     log.append(None, &[1, 1, 1, 1, 1, 1, 1, 9], MIB);
+    let mut bytes = log.batches[1].bytes().to_vec();
+    // The frame's descriptor for a window of 8 MiB (RFC 8878).
+    bytes[records::HEADER_BYTES + 5] = 13 << 3;
+    let (head, covered) = bytes.split_at_mut(records::offsets::ATTRIBUTES);
+    head[records::offsets::CRC..].copy_from_slice(&records::crc_of(covered).to_be_bytes());
+    log.batches[1] = records::Batch::read(&bytes.into()).unwrap().unwrap();
     let budgets = ReadBudgets::new(MIB, 1).with_windows(windows.clone());
     let (mut world, held) =
         (World::on_node(Store::even(&log, 2), &budgets), windows.charge(8 * MIB));
