@@ -1,31 +1,29 @@
-//! How long large requests hold a shard.
+//! How long costly requests hold a shard, and how long a bystander waits meanwhile.
 
+mod bystander;
 mod probe;
+mod sweep;
 
-use std::fmt::Debug;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use base::Offset;
 use bytes::Bytes;
-use client::{Client, ClientSettings, succeeded};
+use client::succeeded;
 use protocol::*;
 use records::{BatchBuilder, Compression, NewRecord};
 
-use self::probe::Probe;
+pub use self::at_limit::run_at_limit;
+pub use self::batches::run_batches;
+use self::sweep::Sweep;
 use crate::cluster::retry;
 use crate::servers::{LaunchOptions, Server};
 
 /// Per topic.
 const PARTITIONS: i32 = 10;
-/// Just under the limit on a request's elements. An entry with a name counts twice.
-const ELEMENTS: usize = 199_000;
-/// The work that a request leaves behind counts for its row, until the shards have had no long hold
-/// for this time. Later work counts for the next row.
-const QUIET_TIME: Duration = Duration::from_millis(150);
-const LONG_HOLD: Duration = Duration::from_millis(2);
-const QUIET_ATTEMPTS_MAX: usize = 20;
+/// Its automaton has nearly as many states as the broker allows.
+const REGEX: &str = "(.*[a-z0-9]){1000}(.*-){1000}";
 const SETTINGS: &[(&str, &str)] = &[
     ("corelane.shards", "1"),
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
@@ -59,16 +57,8 @@ macro_rules! measure {
     }};
 }
 
-struct Sweep<'a> {
-    client: Client,
-    /// The number of partitions, groups, tasks and users.
-    size: usize,
-    /// The data shard's and the quorum shard's.
-    probes: [Probe; 2],
-    /// The error that the next request must get, if any.
-    expected_error: Option<ErrorCode>,
-    print: &'a mut dyn FnMut(&str),
-}
+mod at_limit;
+mod batches;
 
 /// Runs all requests on one node, each for `size` partitions, groups or users, and passes a
 /// Markdown table to `print`, line by line.
@@ -76,7 +66,7 @@ struct Sweep<'a> {
 /// # Errors
 /// The node does not start, or a request fails.
 pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
-    let server = start_node()?;
+    let server = start_node(&[])?;
     let sweep = &mut Sweep::new(&server, size, print)?;
     let topics = &names("topic-", size.div_ceil(PARTITIONS as usize));
     // One request may have 10,000 records.
@@ -94,51 +84,17 @@ pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
     partitions(sweep, topics, &server.data())?;
     transactions(sweep, topics)?;
     groups(sweep, topics)?;
+    share_groups(sweep, topics)?;
     streams(sweep, &topics[0], PARTITIONS)?;
-    administration(sweep, topics)
+    users(sweep)?;
+    administration(sweep, topics)?;
+    sweep.summarize();
+    Ok(())
 }
 
-/// Like [`run`], for group requests near the element limit and a streams member with 100,000 tasks.
-///
-/// # Errors
-/// The node does not start, or a request fails.
-pub fn run_at_limit(print: &mut dyn FnMut(&str)) -> Result<(), String> {
-    let server = start_node()?;
-    let sweep = &mut Sweep::new(&server, 100_000, print)?;
-    // With longer names, a subscription's record would exceed the batch size limit.
-    let (topic, partitions, ids) = (Str::from("topic"), 100, names("g", ELEMENTS / 2));
-    measure!(sweep, CreateTopicsRequest 7 { topics[it in [&topic]] {
-        name = it.clone(); num_partitions = partitions; replication_factor = 1;
-    } });
-    create_group(sweep, &topic)?;
-    sweep.report("Loading the coordinators")?;
-    // Its records exceed the batch size limit.
-    sweep.expected_error = Some(ErrorCode::UNKNOWN_SERVER_ERROR);
-    measure!(sweep, OffsetCommitRequest 9 { group_id = "g".into(); topics[it in [&topic]] {
-        name = it.clone();
-        partitions[it in 0..ELEMENTS as i32] { partition_index = it % partitions; }
-    } });
-    let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
-    let entry = fetch.topics.insert(Vec::new()).push_mut(Default::default());
-    (entry.name, entry.partition_indexes) = (topic.clone(), (0..ELEMENTS as i32).collect());
-    sweep.measure(7, &fetch)?;
-    measure!(sweep, OffsetFetchRequest 8 { groups[it in &ids] { group_id = it.clone(); } });
-    let subscription = ConsumerProtocolSubscription { topics: ids.clone(), ..Default::default() };
-    let subscription = subscription.to_bytes_after(&[0, 0], 0).map_err(|it| it.to_string())?;
-    for (group, protocols, bytes) in [("a", &ids[..1], subscription), ("b", &ids, Bytes::new())] {
-        measure!(sweep, JoinGroupRequest 3 {
-            group_id = group.into(); protocol_type = "consumer".into();
-            session_timeout_ms = 60_000; rebalance_timeout_ms = 60_000;
-            protocols[it in protocols] { name = it.clone(); metadata = bytes.clone(); }
-        });
-    }
-    subscribe(sweep, &ids)?;
-    streams(sweep, &topic, partitions)
-}
-
-fn start_node() -> Result<Server, String> {
+fn start_node(settings: &[(&str, &str)]) -> Result<Server, String> {
     let launch = LaunchOptions { directory: std::env::temp_dir(), pinned: false, binary: None };
-    Server::start(&launch, SETTINGS)
+    Server::start(&launch, &[SETTINGS, settings].concat())
 }
 
 /// Commits an offset for the group `g`.
@@ -148,10 +104,22 @@ fn create_group(sweep: &mut Sweep<'_>, topic: &str) -> Result<(), String> {
     Ok(client.await_leaders("__consumer_offsets", 50).map(drop)?)
 }
 
+/// Returns the producer id of a transactional id.
+fn init_producer(sweep: &mut Sweep<'_>, id: &Str) -> Result<i64, String> {
+    let find = FindCoordinatorRequest { key: id.clone(), key_type: 1, ..Default::default() };
+    sweep.client.call_at(3, &find)?;
+    let mut init = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
+    init.transactional_id = Some(id.clone());
+    retry(|| {
+        let response = sweep.client.call_at(4, &init)?;
+        Ok(succeeded("InitProducerId", response.error_code).map(|()| response.producer_id)?)
+    })
+}
+
 fn partitions(sweep: &mut Sweep<'_>, topics: &[Str], directory: &Path) -> Result<(), String> {
     let mut batch = BatchBuilder::new(Offset(0), Compression::None);
     // After an old timestamp, each transaction marker would roll its log.
-    let timestamp = UNIX_EPOCH.elapsed().map_err(|error| error.to_string())?.as_millis() as i64;
+    let timestamp = bystander::now_ms()?;
     batch.append(&NewRecord { timestamp, value: Some(&[0; 100]), ..Default::default() });
     let (batch, all) = (Records::Bytes(batch.build().bytes().clone()), || 0..PARTITIONS);
     measure!(sweep, ProduceRequest 9 { acks = -1; topic_data[topic in topics] {
@@ -164,7 +132,14 @@ fn partitions(sweep: &mut Sweep<'_>, topics: &[Str], directory: &Path) -> Result
     measure!(sweep, ListOffsetsRequest 7 { replica_id = -1; topics[topic in topics] {
         name = topic.clone(); partitions[it in all()] { partition_index = it; timestamp = 0; }
     } });
+    measure!(sweep, OffsetForLeaderEpochRequest 4 { topics[name in topics] {
+        topic = name.clone(); partitions[it in all()] { partition = it; }
+    } });
+    measure!(sweep, DescribeProducersRequest 0 { topics[it in topics] {
+        name = it.clone(); partition_indexes = all().collect();
+    } });
     measure!(sweep, MetadataRequest 12 { topics = None; });
+    measure!(sweep, DescribeTopicPartitionsRequest 0 { response_partition_limit = i32::MAX; });
     measure!(sweep, DescribeLogDirsRequest 4 { topics = None; });
     measure!(sweep, AlterReplicaLogDirsRequest 2 { dirs[it in directory.to_str().iter()] {
         path = (*it).into();
@@ -175,14 +150,7 @@ fn partitions(sweep: &mut Sweep<'_>, topics: &[Str], directory: &Path) -> Result
 
 fn transactions(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     let (id, all) = (Str::from("id"), || 0..PARTITIONS);
-    let find = FindCoordinatorRequest { key: id.clone(), key_type: 1, ..Default::default() };
-    sweep.client.call_at(3, &find)?;
-    let mut init = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
-    init.transactional_id = Some(id.clone());
-    let producer = retry(|| {
-        let response = sweep.client.call_at(4, &init)?;
-        Ok(succeeded("InitProducerId", response.error_code).map(|()| response.producer_id)?)
-    })?;
+    let producer = init_producer(sweep, &id)?;
     measure!(sweep, AddPartitionsToTxnRequest 3 {
         v3_and_below_transactional_id = id.clone(); v3_and_below_producer_id = producer;
         v3_and_below_topics[it in topics] { name = it.clone(); partitions = all().collect(); }
@@ -198,9 +166,15 @@ fn transactions(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
             name = topic.clone(); partitions[it in all()] { partition_index = it; }
         }
     });
+    measure!(sweep, DescribeTransactionsRequest 0 { transactional_ids = vec![id.clone()]; });
+    measure!(sweep, ListTransactionsRequest 2 { transactional_id_pattern = Some(REGEX.into()); });
     measure!(sweep, EndTxnRequest 3 {
         transactional_id = id; producer_id = producer; committed = true;
     });
+    measure!(sweep, WriteTxnMarkersRequest 1 { markers[it in [producer + 1]] {
+        producer_id = it;
+        topics[it in topics] { name = it.clone(); partition_indexes = all().collect(); }
+    } });
     Ok(())
 }
 
@@ -212,8 +186,27 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     measure!(sweep, OffsetFetchRequest 7 { group_id = "g".into(); topics = None; });
     measure!(sweep, OffsetFetchRequest 8 { groups[it in &groups] { group_id = it.clone(); } });
     measure!(sweep, FindCoordinatorRequest 4 { coordinator_keys = groups.clone(); });
-    measure!(sweep, DescribeGroupsRequest 5 { groups = groups; });
+    measure!(sweep, DescribeGroupsRequest 5 { groups = groups.clone(); });
     subscribe(sweep, topics)?;
+    measure!(sweep, ConsumerGroupDescribeRequest 1 { group_ids = vec!["c".into()]; });
+    measure!(sweep, ConsumerGroupHeartbeatRequest 1 {
+        group_id = "r".into(); member_id = "m".into(); rebalance_timeout_ms = 60_000;
+        subscribed_topic_regex = Some(REGEX.into()); topic_partitions = Some(Vec::new());
+    });
+    measure!(sweep, OffsetDeleteRequest 0 { group_id = "g".into(); topics[topic in topics] {
+        name = topic.clone(); partitions[it in all()] { partition_index = it; }
+    } });
+    for group in &groups {
+        sweep.client.commit_offset(group, &topics[0], 0, 0)?;
+    }
+    sweep.report("Creating the groups")?;
+    measure!(sweep, ListGroupsRequest 5 {});
+    measure!(sweep, DeleteGroupsRequest 2 { groups_names = groups; });
+    Ok(())
+}
+
+fn share_groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
+    let all = || 0..PARTITIONS;
     // A partition can be fetched only once its state is initialized, which precedes its assignment.
     let beat = &mut ShareGroupHeartbeatRequest::default();
     set!(beat, group_id = "s".into(); member_id = "m".into(););
@@ -225,12 +218,27 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     })?;
     sweep.report("Share assignment")?;
     let known = sweep.client.call(&MetadataRequest { topics: None, ..Default::default() })?.topics;
+    let known = known.iter().filter(|it| it.name.as_ref().is_some_and(|it| topics.contains(it)));
+    let ids = &Vec::from_iter(known.map(|it| it.topic_id));
     measure!(sweep, ShareFetchRequest 2 {
         group_id = Some("s".into()); member_id = Some("m".into());
         max_wait_ms = 1_000; max_records = 1;
-        topics[topic in known.iter().filter(|it| !it.is_internal)] {
-            topic_id = topic.topic_id; partitions[it in all()] { partition_index = it; }
-        }
+        topics[id in ids] { topic_id = *id; partitions[it in all()] { partition_index = it; } }
+    });
+    measure!(sweep, ShareGroupDescribeRequest 1 { group_ids = vec!["s".into()]; });
+    measure!(sweep, DescribeShareGroupOffsetsRequest 1 { groups[it in ["s"]] {
+        group_id = it.into(); topics = None;
+    } });
+    measure!(sweep, ShareAcknowledgeRequest 2 {
+        group_id = Some("s".into()); member_id = Some("m".into()); share_session_epoch = -1;
+        topics[id in ids] { topic_id = *id; partitions[it in all()] { partition_index = it; } }
+    });
+    sweep.client.call_at(1, &ShareGroupHeartbeatRequest { member_epoch: -1, ..beat.clone() })?;
+    measure!(sweep, AlterShareGroupOffsetsRequest 0 { group_id = "s".into(); topics[it in topics] {
+        topic_name = it.clone(); partitions[it in all()] { partition_index = it; }
+    } });
+    measure!(sweep, DeleteShareGroupOffsetsRequest 0 {
+        group_id = "s".into(); topics[it in topics] { topic_name = it.clone(); }
     });
     Ok(())
 }
@@ -295,19 +303,8 @@ fn streams(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Result<(), St
     sweep.measure(0, &StreamsGroupHeartbeatRequest { member_epoch: -1, ..beat }).map(drop)
 }
 
-fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
-    let (users, all) = (&names("User:user-", sweep.size), || 0..PARTITIONS);
-    measure!(sweep, DescribeConfigsRequest 4 { resources[topic in topics] {
-        resource_type = 2; resource_name = topic.clone(); configuration_keys = None;
-    } });
-    measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[topic in topics] {
-        resource_type = 2; resource_name = topic.clone();
-        configs[it in ["retention.ms"]] { name = it.into(); value = Some("-1".into()); }
-    } });
-    measure!(sweep, AlterPartitionReassignmentsRequest 0 { topics[topic in topics] {
-        name = topic.clone();
-        partitions[it in all()] { partition_index = it; replicas = Some(vec![1]); }
-    } });
+fn users(sweep: &mut Sweep<'_>) -> Result<(), String> {
+    let users = &names("User:user-", sweep.size);
     measure!(sweep, AlterClientQuotasRequest 1 { entries[user in users] {
         entity[it in ["user"]] { entity_type = it.into(); entity_name = Some(user.clone()); }
         ops[it in ["producer_byte_rate"]] { key = it.into(); value = 1e6; }
@@ -321,6 +318,41 @@ fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
         resource_type_filter = 1; pattern_type_filter = 1; operation = 1; permission_type = 1;
         resource_name_filter = None; principal_filter = None; host_filter = None;
     });
+    measure!(sweep, DeleteAclsRequest 3 { filters[user in users] {
+        resource_type_filter = 1; pattern_type_filter = 1; operation = 1; permission_type = 1;
+        resource_name_filter = None; principal_filter = Some(user.clone()); host_filter = None;
+    } });
+    measure!(sweep, AlterUserScramCredentialsRequest 0 { upsertions[user in users] {
+        name = user.clone(); mechanism = 1; iterations = 4_096;
+        salt = Bytes::from_static(&[1; 32]); salted_password = Bytes::from_static(&[2; 32]);
+    } });
+    measure!(sweep, DescribeUserScramCredentialsRequest 0 { users = None; });
+    Ok(())
+}
+
+fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
+    let all = || 0..PARTITIONS;
+    measure!(sweep, DescribeConfigsRequest 4 { resources[topic in topics] {
+        resource_type = 2; resource_name = topic.clone(); configuration_keys = None;
+    } });
+    measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[topic in topics] {
+        resource_type = 2; resource_name = topic.clone();
+        configs[it in ["retention.ms"]] { name = it.into(); value = Some("-1".into()); }
+    } });
+    measure!(sweep, AlterPartitionReassignmentsRequest 0 { topics[topic in topics] {
+        name = topic.clone();
+        partitions[it in all()] { partition_index = it; replicas = Some(vec![1]); }
+    } });
+    measure!(sweep, ListPartitionReassignmentsRequest 0 {});
+    measure!(sweep, ElectLeadersRequest 2 { topic_partitions = None; });
+    measure!(sweep, ListConfigResourcesRequest 1 {});
+    measure!(sweep, AlterConfigsRequest 2 { resources[topic in topics] {
+        resource_type = 2; resource_name = topic.clone();
+        configs[it in ["segment.jitter.ms"]] { name = it.into(); value = Some("1".into()); }
+    } });
+    measure!(sweep, CreatePartitionsRequest 3 { topics[topic in topics] {
+        name = topic.clone(); count = PARTITIONS + 1; assignments = None;
+    } });
     // It keeps the disk busy for long, so no write with a timeout follows.
     measure!(sweep, DeleteRecordsRequest 2 { timeout_ms = 30_000; topics[topic in topics] {
         name = topic.clone(); partitions[it in all()] { partition_index = it; offset = 1; }
@@ -328,60 +360,6 @@ fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     measure!(sweep, DeleteTopicsRequest 5 { topic_names = topics.to_vec(); });
     thread::sleep(Duration::from_secs(1));
     sweep.report("Deleting the logs")
-}
-
-impl<'a> Sweep<'a> {
-    fn new(server: &Server, size: usize, print: &'a mut dyn FnMut(&str)) -> Result<Self, String> {
-        let pid = &server.process().pid().to_string();
-        probe::lower_priority(pid)?;
-        let probes = [
-            Probe::start(pid, "core-0", server.address())?,
-            Probe::start(pid, "core-1", server.controller_address())?,
-        ];
-        // Opening 10,000 logs can outlast the default timeout.
-        let settings = ClientSettings::default().with_timeout(Duration::from_secs(120));
-        print("| Request | Data shard, ms | Quorum shard, ms |\n|---|--:|--:|");
-        Ok(Self {
-            client: Client::open(&server.address().to_string(), &settings)?,
-            size,
-            probes,
-            expected_error: None,
-            print,
-        })
-    }
-
-    fn measure<R: Request<Response: Debug>>(
-        &mut self,
-        version: i16,
-        request: &R,
-    ) -> Result<R::Response, String> {
-        let response = self.client.call_at(version, request)?;
-        // A refused request would be fast for the wrong reason.
-        let expected = format!("{:?}", self.expected_error.take().unwrap_or(ErrorCode::NONE));
-        let text = format!("{response:?}");
-        let mut codes = text.split("error_code: ").skip(1);
-        if let Some(rest) = codes.find(|it| !it.starts_with(&expected)) {
-            return Err(format!("{} failed with {rest:.200}", R::API_KEY));
-        }
-        self.report(&format!("{} v{version}", R::API_KEY))?;
-        Ok(response)
-    }
-
-    /// Prints the longest holds since the previous row.
-    fn report(&mut self, label: &str) -> Result<(), String> {
-        let mut longest = [Duration::ZERO; 2];
-        for _ in 0..QUIET_ATTEMPTS_MAX {
-            thread::sleep(QUIET_TIME);
-            let holds = [self.probes[0].take_longest()?, self.probes[1].take_longest()?];
-            longest = [0, 1].map(|shard| longest[shard].max(holds[shard]));
-            if holds.iter().all(|it| *it < LONG_HOLD) {
-                break;
-            }
-        }
-        let [data, quorum] = longest.map(|it| it.as_secs_f64() * 1e3);
-        (self.print)(&format!("| {label} | {data:.1} | {quorum:.1} |"));
-        Ok(())
-    }
 }
 
 /// Distinct names in no particular order.

@@ -51,15 +51,18 @@ enum Command {
     /// Serve a volume of the suite on the FUSE connection that is standard input.
     #[command(hide = true)]
     Volume,
-    /// Measure how long large requests hold a shard.
+    /// Measure how long costly requests hold a shard and delay a bystander.
     Holds {
         /// The partitions, groups or users in each request.
         #[arg(long, default_value_t = 2_000)]
         #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
         size: u16,
-        /// Send group requests of nearly 200,000 elements instead.
+        /// Send requests of nearly 200,000 elements instead.
         #[arg(long, conflicts_with = "size")]
         limit: bool,
+        /// Send the costliest batches for each codec, level and topic config instead.
+        #[arg(long, conflicts_with_all = ["size", "limit"])]
+        batches: bool,
     },
 }
 
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
         Command::Footprint(options) => footprint::run(&options, &mut |line| println!("{line}")),
         Command::Volume => volume::serve().map_err(|error| format!("serving a volume: {error}")),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
+        Command::Holds { batches: true, .. } => holds::run_batches(&mut |line| println!("{line}")),
         Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
     };
     match outcome {

@@ -1,0 +1,127 @@
+//! Measures one request after the other, and prints a row for each.
+
+use std::cmp::Reverse;
+use std::fmt::Debug;
+use std::thread;
+use std::time::Duration;
+
+use client::{Client, ClientSettings};
+use protocol::{ErrorCode, Request};
+
+use super::bystander::Bystander;
+use super::probe::{self, Probe};
+use crate::machine::pin_client;
+use crate::servers::Server;
+
+/// The work that a request leaves behind counts for its row, until the shards have had no long hold
+/// for this time. Later work counts for the next row.
+const QUIET_TIME: Duration = Duration::from_millis(150);
+const LONG_HOLD: Duration = Duration::from_millis(2);
+const QUIET_ATTEMPTS_MAX: usize = 20;
+const WORST_ROWS: usize = 5;
+const HEADER: &str = "| Request | Data shard, ms | Quorum shard, ms | Bystander's p99, ms \
+                      | Bystander's longest wait, ms |\n|---|--:|--:|--:|--:|";
+
+pub(super) struct Sweep<'a> {
+    pub(super) client: Client,
+    /// The number of partitions, groups, tasks and users.
+    pub(super) size: usize,
+    /// The error that the next request must get, if any.
+    pub(super) expected_error: Option<ErrorCode>,
+    /// The data shard's and the quorum shard's.
+    probes: [Probe; 2],
+    bystander: Bystander,
+    /// With the bystander's longest wait.
+    rows: Vec<(Duration, String)>,
+    print: &'a mut dyn FnMut(&str),
+}
+
+impl<'a> Sweep<'a> {
+    pub(super) fn new(
+        server: &Server,
+        size: usize,
+        print: &'a mut dyn FnMut(&str),
+    ) -> Result<Self, String> {
+        let (pid, address) = (&server.process().pid().to_string(), &server.address().to_string());
+        // Opening 10,000 logs can outlast the default timeout.
+        let settings = &ClientSettings::default().with_timeout(Duration::from_secs(120));
+        // Otherwise building a request would preempt the data shard, and delay the bystander.
+        pin_client();
+        let bystander = Bystander::start(Client::open(address, settings)?)?;
+        probe::lower_priority(pid)?;
+        let probes = [
+            Probe::start(pid, "core-0", server.address())?,
+            Probe::start(pid, "core-1", server.controller_address())?,
+        ];
+        print(HEADER);
+        let client = Client::open(address, settings)?;
+        Ok(Self { client, size, expected_error: None, probes, bystander, rows: Vec::new(), print })
+    }
+
+    pub(super) fn measure<R: Request<Response: Debug>>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, String> {
+        let response = self.call(version, request)?;
+        self.report(&format!("{} v{version}", R::API_KEY))?;
+        Ok(response)
+    }
+
+    /// Checks the error codes, because a refused request would be fast for the wrong reason.
+    pub(super) fn call<R: Request<Response: Debug>>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, String> {
+        let response = self.client.call_at(version, request)?;
+        let expected = self.expected_error.take().map(|it| format!("{it:?}"));
+        let (text, none) = (format!("{response:?}"), format!("{:?}", ErrorCode::NONE));
+        let errors = || text.split("error_code: ").skip(1).filter(|it| !it.starts_with(&none));
+        let is_expected = |it: &str| expected.as_ref().is_some_and(|code| it.starts_with(code));
+        match (errors().find(|it| !is_expected(it)), &expected) {
+            (Some(rest), _) => Err(format!("{} failed with {rest:.200}", R::API_KEY)),
+            (None, Some(code)) if errors().next().is_none() => {
+                Err(format!("{} did not fail with {code}", R::API_KEY))
+            }
+            (None, _) => Ok(response),
+        }
+    }
+
+    /// Prints the longest holds and the bystander's waits since the previous row.
+    pub(super) fn report(&mut self, label: &str) -> Result<(), String> {
+        let (holds, waits) = self.await_quiet()?;
+        let [data, quorum, p99, longest] =
+            [holds[0], holds[1], waits[0], waits[1]].map(|it| it.as_secs_f64() * 1e3);
+        let row = format!("| {label} | {data:.1} | {quorum:.1} | {p99:.1} | {longest:.1} |");
+        (self.print)(&row);
+        self.rows.push((waits[1], row));
+        Ok(())
+    }
+
+    /// Leaves what has happened since the previous row out of the next.
+    pub(super) fn skip(&mut self) -> Result<(), String> {
+        self.await_quiet().map(drop)
+    }
+
+    /// Prints the rows with the longest waits again.
+    pub(super) fn summarize(&mut self) {
+        self.rows.sort_by_key(|(wait, _)| Reverse(*wait));
+        (self.print)(&format!("\nThe longest waits:\n\n{HEADER}"));
+        self.rows.iter().take(WORST_ROWS).for_each(|(_, row)| (self.print)(row));
+    }
+
+    /// The longest hold of each shard, and the bystander's p99 and longest wait.
+    fn await_quiet(&mut self) -> Result<([Duration; 2], [Duration; 2]), String> {
+        let mut longest = [Duration::ZERO; 2];
+        for _ in 0..QUIET_ATTEMPTS_MAX {
+            thread::sleep(QUIET_TIME);
+            let holds = [self.probes[0].take_longest()?, self.probes[1].take_longest()?];
+            longest = [0, 1].map(|shard| longest[shard].max(holds[shard]));
+            if holds.iter().all(|it| *it < LONG_HOLD) {
+                break;
+            }
+        }
+        Ok((longest, self.bystander.take_waits()?))
+    }
+}
