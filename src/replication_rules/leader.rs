@@ -644,6 +644,11 @@ impl Leader {
             Some((*node, position, reading))
         })
     }
+
+    /// Whether an in-sync follower has acknowledged the records below `end`.
+    pub fn is_on_a_follower(&self, end: Offset) -> bool {
+        self.followers.0.iter().any(|it| it.end >= end && self.isr.contains(&it.node))
+    }
 }
 
 #[cfg(test)]

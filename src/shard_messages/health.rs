@@ -26,6 +26,8 @@ pub struct HealthCheck {
     pub is_stalled: bool,
     /// Whether it has been unable to learn of elections for a whole session.
     pub may_be_fenced: bool,
+    /// Whether no controller has responded to it for seconds.
+    pub lacks_controller: bool,
     /// The latest evidence that its leaders have not been replaced.
     pub confirmation: Confirmation,
 }

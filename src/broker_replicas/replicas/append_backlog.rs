@@ -11,7 +11,7 @@ use shard_messages::{AppendPartition, PartitionKey};
 
 use super::append::ClientBatch;
 
-/// The [`weight`] that one turn appends for large requests.
+/// The `weight` that one turn appends for large requests.
 pub const APPENDS_PER_TURN: Tunable = Tunable::new("appends", 1, 256);
 /// Checking and writing this many bytes takes as long as a further write.
 const BYTES_PER_APPEND: usize = 8 << 10;

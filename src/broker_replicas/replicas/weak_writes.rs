@@ -156,14 +156,20 @@ impl WeakWriters {
     }
 
     /// Removes the holds that may end. `topic_of` gives `None` for a partition that needs none.
+    ///
+    /// A quiet broker without controllers gets no confirmation. `has_copy` then says whether a
+    /// follower has all held records, which suffices if the next write begins another hold.
     pub(super) fn take_ended(
         &mut self,
         cx: &Context<'_>,
         topic_of: impl Fn(Token) -> Option<TopicId>,
+        has_copy: impl Fn(Token) -> bool,
     ) -> Vec<Token> {
         let has_ended = |(token, hold): &(&Token, &Hold)| {
             let since = hold.since.max(self.resumed_at);
-            topic_of(**token).is_none_or(|topic| self.is_safe(cx, topic, since))
+            topic_of(**token).is_none_or(|topic| {
+                self.is_safe(cx, topic, since) || has_copy(**token) && self.must_hold(cx, topic)
+            })
         };
         let ended = Vec::from_iter(self.holds.iter().filter(has_ended).map(|(token, _)| *token));
         ended.iter().for_each(|token| _ = self.holds.remove(token));

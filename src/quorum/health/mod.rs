@@ -229,6 +229,7 @@ impl HealthMonitor {
             is_stalled: is_stalled || deposition.is_some(),
             deposition,
             may_be_fenced: blind_for >= self.session_timeout,
+            lacks_controller: self.observed(now, Some(situation.heard_at)) >= PEER_TIMEOUT,
             confirmation: self.confirmation(situation),
         }
     }

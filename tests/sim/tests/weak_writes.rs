@@ -332,6 +332,27 @@ fn a_hold_ends_without_a_lost_follower_on_each_kind_of_confirmation() {
 }
 
 #[test]
+fn a_quiet_leader_without_a_controller_waits_for_only_one_follower() {
+    for (silent_ms, was_paused) in [(0, false), (4_000, false), (4_000, true)] {
+        let it = &mut cluster();
+        if was_paused {
+            Writer::established(it, 1);
+        }
+        block(it, (0, SICK), Duration::from_secs(60));
+        inject(it, Fault::Pause(CONTROLLER, Duration::from_secs(60)));
+        it.run_ms(silent_ms);
+        if was_paused {
+            inject(it, Fault::Pause(SICK, Duration::from_secs(3)));
+            it.run_ms(3_000);
+        }
+        let write = it.begin_write_to(SICK, "weak", 1, RECORD);
+        let waited = it.time_until(3_500, 50, |it| it.has_response(&write));
+        assert!(waited.is_some(), "{silent_ms} ms, {was_paused}");
+        assert_eq!(error_of(it, write), ErrorCode::NONE);
+    }
+}
+
+#[test]
 fn an_isolated_leader_refuses_writes_after_a_session_and_counts_what_it_truncates() {
     let it = &mut cluster();
     let mut writer = Writer::established(it, 1);

@@ -167,7 +167,7 @@ impl Fields {
         match Vec::from_iter(shown).join(", ") {
             _ if left.is_empty() => Ok(()),
             names => Err(format!(
-                "{}: {block}cannot honour {names}; --omb-ignore NAME runs without an option",
+                "{}: {block}cannot honour {names}; pass --omb-ignore KEY to run without a setting",
                 self.file
             )),
         }

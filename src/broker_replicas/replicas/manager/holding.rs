@@ -53,15 +53,23 @@ impl ReplicaManager {
                 health.drained.push((log.key().topic, log.key().partition));
             }
         }
-        let Self { storage, partitions, produces, operations, feed, weak, .. } = self;
+        let Self { storage, partitions, produces, operations, feed, weak, appender, .. } = self;
         let topic_of = |token| {
             partitions.get(token).filter(|it| it.may_be_replaced())?;
             Some(storage.logs().get(token)?.key().topic)
         };
-        for token in weak.take_ended(cx, topic_of) {
+        let has_copy = |token| {
+            let (followers, end) =
+                (partitions[token].followers(), storage.logs()[token].end_offset());
+            check.lacks_controller
+                && !appender.has_queue(token)
+                && followers.is_some_and(|it| it.is_on_a_follower(end))
+        };
+        for token in weak.take_ended(cx, topic_of, has_copy) {
             if let Some(log) = partitions.get(token).and(storage.logs().get(token)) {
                 let waiters = &mut Waiters { produces, operations, feed, token };
                 partitions[token].release_acks(cx, log, waiters);
+                partitions[token].weak.forget_writes();
             }
         }
     }
