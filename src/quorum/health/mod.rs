@@ -79,6 +79,8 @@ pub(crate) struct HealthMonitor {
     refused_at: Instant,
     /// When a follower last acknowledged records. It would not if this broker had been fenced.
     followed_at: Instant,
+    /// When it last heard from neither controllers nor followers.
+    isolated_at: Instant,
     silent_peers: Vec<NodeId>,
     /// Whether other brokers have probably taken over.
     has_abandoned: bool,
@@ -129,6 +131,7 @@ impl HealthMonitor {
             observer: Observer::default(),
             refused_at: Instant::ZERO,
             followed_at: Instant::ZERO,
+            isolated_at: Instant::ZERO,
             silent_peers: Vec::new(),
             has_abandoned: false,
         }
@@ -211,8 +214,14 @@ impl HealthMonitor {
     fn next_check(&mut self, now: Instant, situation: Situation<'_>) -> HealthCheck {
         let may_act = situation.mode == DemotionMode::Act;
         let contact = situation.heard_at.max(self.refused_at);
-        let is_isolated = self.observed(now, Some(contact)) >= self.controller_timeout
-            && now.since(self.followed_at) >= PEER_TIMEOUT;
+        if self.observed(now, Some(contact)) >= self.controller_timeout
+            && now.since(self.followed_at) >= PEER_TIMEOUT
+        {
+            self.isolated_at = now;
+        }
+        // If the network returns before a controller does, the elections in between stay unknown.
+        let is_isolated =
+            self.isolated_at == now || self.has_abandoned && self.isolated_at > situation.heard_at;
         let is_stalled = self.observed(now, situation.waiting_since) >= STALL_TIMEOUT;
         let deposition = situation.deposition.filter(|_| may_act).cloned();
         let misses_elections = may_act && (is_isolated || is_stalled || deposition.is_some());

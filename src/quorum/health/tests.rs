@@ -49,6 +49,16 @@ fn clients_are_sent_away_while_a_shard_has_abandoned_a_partition() {
 }
 
 #[test]
+fn clients_are_still_sent_away_if_the_network_returns_without_a_controller() {
+    let mut monitor = isolated();
+    let checks = [Some(true), Some(true), Some(false), Some(false)].map(|it| {
+        monitor.on_controller_refused(monitor.next_timer());
+        check(&mut monitor, it)
+    });
+    assert_eq!(checks, [true, true, true, false]);
+}
+
+#[test]
 fn a_reply_holds_until_the_shard_withdraws_it_or_is_stuck() {
     for (reply, expected) in [(Some(false), 0), (None, 10)] {
         let mut monitor = isolated();
