@@ -31,6 +31,9 @@ const BATCHED_FIRST_VERSION: i16 = 4;
 /// How long a request waits for the internal topic. Waiting spares the first client of a cluster
 /// its retry backoff.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a pause, queued requests arrive before the metadata. If kafka-go is given an old
+/// coordinator, it joins as a new member, and waits for the session of the old one to expire.
+const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 pub(crate) const API: Api = Api {
     audit: Audit::Exempt,
@@ -58,7 +61,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         }
     };
     let lookup = Lookup { request, topic, resource };
-    if exchange.cx.partition_count(topic) > 0 || lookup.is_denied(exchange) {
+    let exists = exchange.cx.partition_count(topic) > 0;
+    let current_at = exchange.caches.resumed_at.map(|at| at + CATCH_UP_TIME);
+    if let Some(at) = current_at.filter(|at| exists && exchange.cx.now.mono < *at) {
+        exchange.set_timer(at);
+        exchange.wait(Box::new(lookup));
+    } else if exists || lookup.is_denied(exchange) {
         lookup.respond(exchange);
     } else {
         exchange.auto_create(acl::Caller::node(), None, [topic]);
@@ -69,7 +77,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-/// A request, which waits until its topic is in the image or cannot be created.
+/// A request, which waits for current metadata, or until its topic exists or cannot be created.
 #[derive(Debug)]
 struct Lookup {
     request: FindCoordinatorRequest,

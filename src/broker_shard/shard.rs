@@ -97,6 +97,7 @@ impl Shard {
         let Self { setup, view, mail, files, router, due_at, .. } = self;
         if *due_at < now.mono && now.mono.since(*due_at) > OBSERVER_PAUSE {
             router.replicas.on_resumed(now.mono);
+            router.handlers.on_resumed(now.mono);
         }
         let (view, image) = (view.as_deref(), view.as_ref().map(|view| &*view.image));
         (router, Context { now, effects, mail, files, setup, view, image, last_topic: None.into() })

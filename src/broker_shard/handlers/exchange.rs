@@ -62,6 +62,8 @@ pub struct Caches {
     pub(super) dismisses_since: Option<Instant>,
     /// The connections that the next health check closes, if they are still unused.
     pub(super) dismissed: SortedSet<SocketId>,
+    /// When the shard last ran again after a pause.
+    pub resumed_at: Option<Instant>,
     pub(super) encoder: Encoder,
     /// Where the generated code encodes a small response.
     pub(super) response_buffer: Vec<u8>,

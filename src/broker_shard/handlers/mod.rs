@@ -90,6 +90,7 @@ impl Handlers {
             possible_changes: acl::PossibleChanges::new(
                 setup.shared.log_limits.possible_changes.clone(),
             ),
+            resumed_at: None,
             dismisses_since: None,
             dismissed: Default::default(),
             encoder: Default::default(),
@@ -183,6 +184,11 @@ impl Handlers {
     /// Closes every connection once its responses are sent.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().close_all(cx.now.mono, cx.effects);
+    }
+
+    /// The shard has not run for so long that its metadata may be outdated.
+    pub(crate) fn on_resumed(&mut self, now: Instant) {
+        self.caches.resumed_at = Some(now);
     }
 
     /// Starts or ends to send the clients away that this broker refuses.

@@ -459,6 +459,19 @@ fn an_isolated_group_coordinator_stays_until_its_broker_is_fenced() {
 }
 
 #[test]
+fn a_lookup_that_has_queued_during_a_pause_names_the_new_coordinator() {
+    let it = &mut cluster();
+    it.create_topic(OFFSETS, &[0, 1, 2], &[]);
+    let connection = it.connect(0);
+    it.run_ms(1_000);
+    it.runner.inject(Fault::Pause(0, Duration::from_secs(12))).expect("no node fails");
+    it.run_ms(11_000);
+    let request = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
+    let pending = it.send(connection, 3, &request);
+    assert_eq!(it.receive(pending).expect("the connection stays open").node_id, 2);
+}
+
+#[test]
 fn a_blocked_shard_keeps_its_clients_if_the_controller_only_reports() {
     let mut it = cluster();
     it.alter(Entity::AllBrokers, &[("corelane.demotion.mode", "report")]);
