@@ -26,6 +26,16 @@ pub fn next_stage(
     }
 }
 
+/// Runs a stage after a delay. Replies of shards are ignored from now on.
+pub(super) fn stage_after(
+    exchange: &mut Exchange<'_>,
+    delay: Duration,
+    stage: impl FnOnce(&mut Exchange<'_>) + 'static,
+) {
+    exchange.set_timer(exchange.cx.now.mono + delay);
+    exchange.wait(Box::new(Pause { turns: 0, stage: Box::new(stage) }));
+}
+
 struct Pause {
     turns: u8,
     stage: Stage,

@@ -15,7 +15,7 @@ use records::{BatchBuilder, Compression, NewRecord};
 use sim::fault::Fault;
 use sim::node::{CONTROLLER_PORT, FIRST_DIRECTORY, NodeSpec, PORT, RealNode};
 use sim::scripted::{Cluster, Connection, Entity, Record, batches, produce_request};
-use sim_driver::{Delay, Direction, DirectoryFault, Route};
+use sim_driver::{Delay, Direction, DirectoryFault, Link, Route};
 
 const RECORD: Record<'_> = ("key", Some(b"value"));
 const OFFSETS: &str = "__consumer_offsets";
@@ -480,4 +480,26 @@ fn a_blocked_shard_keeps_its_clients_if_the_controller_only_reports() {
     it.world().block_core(0, 0, FAULT_TIME);
     it.run_ms(15_000);
     assert!(connections.iter().all(|connection| it.is_open(*connection)));
+}
+
+#[test]
+fn a_distant_broker_knows_the_leader_epoch_by_the_time_that_a_consumer_is_fenced() {
+    for session_epoch in [-1, 0] {
+        let mut it = Cluster::with_brokers(4, &[]);
+        it.create_topic("orders", &[1, 2, 0], &[]);
+        it.world().set_link(3, Link { distance: Duration::from_millis(5), loss_percent: 0 });
+        it.run_ms(3_000);
+        let (consumer, lookups) = (it.connect(0), it.connect(3));
+        let mut request = FetchRequest { session_epoch, ..fetch("orders", 0) };
+        request.topics[0].partitions[0].current_leader_epoch =
+            it.partition("orders", 0).leader_epoch.0;
+        let first = it.send(consumer, 12, &request);
+        request.session_id = it.receive(first).expect("it responds").session_id;
+        request.session_epoch += i32::from(session_epoch == 0);
+        let pending = it.send(consumer, 12, &FetchRequest { max_wait_ms: 5_000, ..request });
+        it.begin_reassignment("orders", &[2, 0]);
+        let response = it.receive(pending).expect("it responds");
+        assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::FENCED_LEADER_EPOCH);
+        assert_eq!(named_leader(&mut it, lookups, "orders"), Some(3));
+    }
 }

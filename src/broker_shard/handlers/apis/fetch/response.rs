@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 
+use base::Duration;
 use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
 use io_api::Part;
 use network::TopicAccess;
@@ -10,10 +11,13 @@ use shard_messages::Fetched;
 use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
-
+use crate::handlers::stages::stage_after;
 use crate::handlers::{dismissal, leader_hints};
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
+/// A consumer learns of a new leader epoch this late, so that the other brokers know of it too.
+/// franz-go asks one of them for metadata at once, and after an outdated answer not for 5 s.
+const FENCING_DELAY: Duration = Duration::from_millis(25);
 
 /// A response without partitions, and with room to borrow this many.
 pub(super) fn start<'a>(
@@ -67,7 +71,15 @@ pub(super) fn send<T: Borrow<Fetched>>(
         return exchange.close(None);
     }
     leader_hints::add_to_fetch(exchange, &mut response);
-    exchange.respond_with_gaps::<FetchRequest>(&response, gaps);
+    let mut errors = results.partitions.iter().map(|(_, it)| it.borrow().error);
+    let respond = move |exchange: &mut Exchange<'_>| {
+        exchange.respond_with_gaps::<FetchRequest>(&response, gaps)
+    };
+    if !is_replica && errors.any(|it| it == ErrorCode::FENCED_LEADER_EPOCH) {
+        stage_after(exchange, FENCING_DELAY, respond);
+    } else {
+        respond(exchange);
+    }
 }
 
 /// [`send`] for the response of an implicit session, which has no errors.
