@@ -166,6 +166,11 @@ impl Retest {
 }
 
 impl Demotion {
+    /// Whether the broker was found slow. The cause may have become a worse one since.
+    pub fn was_slow(&self) -> bool {
+        matches!(self.retest, Some(Retest::UsualTime(_)))
+    }
+
     /// False if the controller only names the broker.
     pub fn is_enforced(&self) -> bool {
         matches!(self.remedy, Remedy::Drain | Remedy::Demote)

@@ -638,8 +638,10 @@ impl Leader {
                 Position::InSync
             } else if it.is_caught_up(now, end, lag_max) {
                 Position::CaughtUp
-            } else {
+            } else if it.has_recent_fetch(now) {
                 Position::Behind
+            } else {
+                Position::Absent
             };
             Some((*node, position, reading))
         })

@@ -20,8 +20,10 @@ pub enum Position {
     InSync,
     /// It has reached the log end within `replica.lag.time.max.ms`.
     CaughtUp,
-    /// It is neither.
+    /// It is neither, but has fetched in the last seconds.
     Behind,
+    /// It does not fetch, for instance because its directory is full.
+    Absent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

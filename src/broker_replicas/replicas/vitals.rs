@@ -120,14 +120,14 @@ fn time_followers(
         }
         let Some(state) = image.partition(key.topic, key.partition) else { continue };
         // A replica that only a demotion keeps out of the ISR is timed to see whether it has
-        // recovered. Any other may be catching up, throttled or in a full directory. So may one
-        // that is behind and acknowledges nothing.
+        // recovered. Any other may be catching up, throttled or in a full directory. A slow one
+        // that falls further behind completes ever fewer measurements, so its wait counts too.
         let is_timed = || match position {
             Position::InSync => true,
             Position::CaughtUp => image.replica_demotion(node, state).is_some(),
+            Position::Absent => false,
             Position::Behind => {
-                !it.is_pending
-                    && image.demotion(node).is_some()
+                image.demotion(node).is_some_and(|demotion| !it.is_pending || demotion.was_slow())
                     && cx.view.is_some_and(|it| it.displaced.contains(&(key, node)))
             }
         };

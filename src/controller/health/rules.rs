@@ -77,7 +77,7 @@ impl Restraint {
 pub(super) fn prolongs(sign: &Finding, verdict: &Demotion) -> bool {
     let is_harmless = sign.doubt == Some(Doubt::NoHarm);
     let is_related = match (sign.cause, verdict.cause) {
-        (Cause::Slow, cause) => cause == Cause::Slow,
+        (Cause::Slow, cause) => cause == Cause::Slow || verdict.was_slow(),
         // Release 0.4.0 retests such a broker with probes of its replication listener.
         (Cause::Listener, Cause::Followers) => is_harmless,
         (Cause::Listener, cause) => cause == Cause::Listener,

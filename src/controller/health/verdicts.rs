@@ -208,6 +208,8 @@ fn widen(demotion: &mut Demotion, broker: &Broker, finding: Finding) {
         let Finding { cause, directories, evidence, retest, .. } =
             finding.within(broker, directories);
         (demotion.cause, demotion.directories) = (cause, directories);
+        // A slow link stays slow if it also falls silent at times.
+        let retest = retest.or_else(|| demotion.retest.clone().filter(|_| demotion.was_slow()));
         (demotion.evidence, demotion.retest) = (evidence, retest);
     }
 }

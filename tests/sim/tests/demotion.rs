@@ -354,6 +354,30 @@ fn a_slow_broker_stays_demoted_after_a_restart_until_an_operator_lifts_that() {
 }
 
 #[test]
+fn a_slow_broker_stays_demoted_while_it_falls_further_behind() {
+    for falls_silent in [false, true] {
+        // Each response has one batch, so the distance limits the follower's rate.
+        let mut it = cluster(&[("replica.fetch.response.max.bytes", "1")]);
+        it.move_leader("orders", &[1, 0, 2]);
+        write_for(&mut it, 5);
+        it.world().set_link(0, Link { distance: Duration::from_millis(200), loss_percent: 0 });
+        let write_until = |it: &mut Cluster, ms, is_done: &dyn Fn(&mut Cluster) -> bool| {
+            it.time_until(ms, 20, |it| it.write("orders", RECORD) < 0 || is_done(it))
+        };
+        write_until(&mut it, 60_000, &has_demotion);
+        assert_eq!(cause_of_first(&it), Some(Cause::Slow));
+        if falls_silent {
+            block_routes(&mut it, &[(0, 1, PORT), (0, 2, PORT)], 5);
+            write_until(&mut it, 6_000, &|_| false);
+            assert_eq!(cause_of_first(&it), Some(Cause::Leaders));
+        }
+        assert_eq!(write_until(&mut it, 90_000, &|it| !has_demotion(it)), None);
+        it.world().set_link(0, Link::default());
+        assert!(write_until(&mut it, 60_000, &|it| !has_demotion(it)).is_some());
+    }
+}
+
+#[test]
 fn a_slow_disk_is_found_although_most_partitions_are_not_synced() {
     let mut it = cluster(&[]);
     it.create_topic("synced", &[1, 0, 2], &[("flush.messages", "1")]);
