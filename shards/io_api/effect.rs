@@ -41,6 +41,9 @@ pub enum Effect<M> {
         to: ShardId,
         /// The queue to use.
         lane: Lane,
+        /// A lazy message may wait until something else wakes the receiver. If two shards send each
+        /// other one, at least one of them receives the other's before it sleeps.
+        is_lazy: bool,
         /// The payload.
         message: M,
     },
@@ -114,12 +117,12 @@ impl<M> Effects<M> {
 
     /// Sends `message` to `to` by the request lane.
     pub fn request(&mut self, to: ShardId, message: M) {
-        self.push(Effect::Mesh { to, lane: Lane::Request, message });
+        self.push(Effect::Mesh { to, lane: Lane::Request, is_lazy: false, message });
     }
 
     /// Sends `message` to `to` by the reply lane.
     pub fn reply(&mut self, to: ShardId, message: M) {
-        self.push(Effect::Mesh { to, lane: Lane::Reply, message });
+        self.push(Effect::Mesh { to, lane: Lane::Reply, is_lazy: false, message });
     }
 
     /// Removes all effects in order, and keeps the capacity for the next turn.

@@ -55,7 +55,7 @@ struct Deferred<M> {
 }
 
 enum MeshEffect<M> {
-    Send { to: ShardId, lane: Lane, message: M },
+    Send { to: ShardId, lane: Lane, is_lazy: bool, message: M },
     Post { to: ShardId, message: M },
 }
 
@@ -417,8 +417,9 @@ impl<M: Send + 'static> Core<M> {
                         spares.recycle(self.network.queue(owner, socket, parts, &self.files, now));
                     }
                     Effect::Socket(effect) => self.deferred.sockets.push((owner, effect)),
-                    Effect::Mesh { to, lane, message } => {
-                        self.deferred.mesh.push((owner, MeshEffect::Send { to, lane, message }));
+                    Effect::Mesh { to, lane, is_lazy, message } => {
+                        let send = MeshEffect::Send { to, lane, is_lazy, message };
+                        self.deferred.mesh.push((owner, send));
                     }
                     Effect::Post { to, message } => {
                         self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
@@ -453,9 +454,9 @@ impl<M: Send + 'static> Core<M> {
         let Self { events, links, deferred, .. } = self;
         for (owner, effect) in deferred.mesh.drain(..) {
             match effect {
-                MeshEffect::Send { to, lane, message } => {
+                MeshEffect::Send { to, lane, is_lazy, message } => {
                     let from = self.shards[usize::from(owner)];
-                    links.send((owner, from), to, lane, message, events);
+                    links.send((owner, from), to, (lane, is_lazy), message, events);
                 }
                 MeshEffect::Post { to, message } => links.post(owner, to, message),
             }

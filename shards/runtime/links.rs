@@ -245,7 +245,7 @@ impl<M> Links<M> {
         &mut self,
         (owner, from): (MachineId, ShardId),
         to: ShardId,
-        which: Lane,
+        (which, is_lazy): (Lane, bool),
         message: M,
         local: &mut Events<M>,
     ) {
@@ -259,7 +259,12 @@ impl<M> Links<M> {
                     "the {which:?} lane from shard {from} to shard {to} overflows"
                 );
                 self.has_backlog |= !lane.backlog.is_empty();
-                self.to_wake.push(*thread);
+                if is_lazy && lane.backlog.is_empty() {
+                    // This core checks its own marks after a fence, before it sleeps.
+                    self.senders[*thread].mark(self.thread);
+                } else {
+                    self.to_wake.push(*thread);
+                }
             }
         }
     }

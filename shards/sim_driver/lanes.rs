@@ -29,6 +29,10 @@ impl<M> Lanes<M> {
         Self { slots, lanes: BTreeMap::new(), posts: BTreeMap::new() }
     }
 
+    pub(crate) fn has_room(&self, pair: Pair, lane: Lane) -> bool {
+        self.lanes.get(&(pair, lane == Lane::Reply)).map_or(0, |it| it.used_slots) < self.slots
+    }
+
     /// Occupies a slot. Returns the arrival time, which is `at` unless earlier messages delay it.
     pub(crate) fn send(&mut self, pair: Pair, lane: Lane, at: Instant) -> Instant {
         let state = self.lanes.entry((pair, lane == Lane::Reply)).or_default();

@@ -44,6 +44,8 @@ pub(crate) enum Input<M> {
     Message {
         from: ShardId,
         lane: Lane,
+        /// When a lazy message was sent.
+        lazy_since: Option<Instant>,
         message: M,
     },
     /// The latest-wins slot has a message.
@@ -55,6 +57,9 @@ pub(crate) enum Input<M> {
 pub(crate) struct Core<M> {
     pub(crate) inbox: VecDeque<(ShardId, Input<M>)>,
     pub(crate) turn_is_due: bool,
+    pub(crate) turns: u64,
+    /// When its last turn began.
+    pub(crate) turn_at: Instant,
     pub(crate) busy_until: Instant,
     /// The duration of all its turns, and when its machines learn that next.
     pub(crate) busy_time: Duration,
@@ -96,6 +101,8 @@ impl<M> Process<M> {
         let core = |_| Core {
             inbox: VecDeque::new(),
             turn_is_due: false,
+            turns: 0,
+            turn_at: Instant::ZERO,
             busy_until: Instant::ZERO,
             busy_time: Duration::ZERO,
             sample_at: Instant::ZERO,

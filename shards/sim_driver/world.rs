@@ -312,6 +312,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         shards.map(|shard| std::mem::take(&mut shard.widest_turn)).max().unwrap_or(0)
     }
 
+    /// The turns that all cores of a running node have taken.
+    pub fn turns(&mut self, node: NodeId) -> u64 {
+        self.process(node).cores.iter().map(|core| core.turns).sum()
+    }
+
     /// The gauges of [`io_api::Machine::held`] that are not zero, for each machine of a node.
     pub fn held(&self, node: NodeId) -> Vec<(ShardId, &'static str, u64)> {
         let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
@@ -576,8 +581,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
         let core_index = shard.core;
         let core = &mut process.cores[core_index];
+        // A real lane has no latency, so a turn since the sending would have found the message.
+        let may_wait =
+            matches!(input, Input::Message { lazy_since: Some(at), .. } if at > core.turn_at);
         core.inbox.push_back((to.shard, input));
-        if !core.turn_is_due {
+        if !core.turn_is_due && !may_wait {
             core.turn_is_due = true;
             let at = now.max(core.busy_until);
             self.queue.push(at, Item::Turn { node: to.node, process: number, core: core_index });
@@ -591,9 +599,10 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         if occurs(self.faults.core_stalls_per_million, &mut self.streams.turn) {
             busy += self.faults.core_stall.draw(&mut self.streams.turn);
         }
-        let busy_until = self.now + busy;
+        let turn_at = self.now;
         let state = &mut self.process(node).cores[core];
-        state.busy_until = busy_until;
+        (state.turn_at, state.busy_until) = (turn_at, turn_at + busy);
+        state.turns += 1;
         state.turn_is_due = false;
         let inbox = std::mem::take(&mut state.inbox);
         let total = state.busy_time;
@@ -641,7 +650,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 )?;
                 Some(Event::Received { socket, bytes })
             }
-            Input::Message { from, lane, message } => {
+            Input::Message { from, lane, message, .. } => {
                 self.process(node).lanes.free_slot((from, to), lane);
                 Some(Event::Mesh { from, message })
             }
@@ -691,7 +700,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.crash_if_due(from.node);
             }
             Effect::Socket(effect) => self.perform_socket(from, effect),
-            Effect::Mesh { to, lane, message } => self.send_message(from, to, lane, message),
+            Effect::Mesh { to, lane, is_lazy, message } => {
+                self.send_message(from, to, (lane, is_lazy), message)
+            }
             Effect::Post { to, message } => {
                 if let Some(observer) = &mut self.post_observer {
                     observer(&message);
@@ -730,16 +741,25 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         }
     }
 
-    fn send_message(&mut self, from: ShardAddr, to: ShardId, lane: Lane, message: M) {
+    fn send_message(
+        &mut self,
+        from: ShardAddr,
+        to: ShardId,
+        (lane, is_lazy): (Lane, bool),
+        message: M,
+    ) {
         let loses = self.options.planted == Some(DriverBug::DropMeshMessage);
         if loses && self.streams.planted.chance(1) {
             return;
         }
         let at = self.faults.mesh_delay.after(self.now, &mut self.streams.mesh);
+        let now = self.now;
         let process = self.process(from.node);
         let number = process.number;
+        let is_lazy = is_lazy && process.lanes.has_room((from.shard, to), lane);
         let at = process.lanes.send((from.shard, to), lane, at);
-        let input = Input::Message { from: from.shard, lane, message };
+        let lazy_since = is_lazy.then_some(now);
+        let input = Input::Message { from: from.shard, lane, lazy_since, message };
         self.queue.push(at, Item::Arrive { node: from.node, process: number, to, input });
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use base::{ShardId, Spares, Token};
-use io_api::Effects;
+use io_api::{Effect, Effects, Lane};
 use shard_messages::{
     AppendPartition, Appended, Fetched, GroupSpares, Message, Reply, Request, SessionPartition,
     SessionSlot,
@@ -77,6 +77,18 @@ impl Mail {
             self.local.push_back(Message::Reply { id, body });
         } else {
             effects.reply(to, Message::Reply { id, body });
+        }
+    }
+
+    /// Sends a message that does not wake its receiver.
+    #[inline]
+    pub fn send_lazily(&mut self, effects: &mut Effects<Message>, to: ShardId, message: Message) {
+        if to == self.me {
+            self.local.push_back(message);
+        } else {
+            let is_request = matches!(message, Message::Request { .. });
+            let lane = if is_request { Lane::Request } else { Lane::Reply };
+            effects.push(Effect::Mesh { to, lane, is_lazy: true, message });
         }
     }
 

@@ -67,7 +67,7 @@ pub struct SentOffsets {
 }
 
 /// The current state of a subscription.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SessionReport {
     /// The session id.
     pub session: i32,
@@ -75,6 +75,9 @@ pub struct SessionReport {
     pub partitions: Vec<(SessionSlot, Fetched)>,
     /// Whether later requests may skip this owner. It sends one update when that ends.
     pub is_quiet: bool,
+    /// Whether a consumer has nothing to read here beyond the high watermarks of these results. The
+    /// owner sends a lazy [`Reply::SessionChanged`](crate::Reply::SessionChanged) when that ends.
+    pub is_complete: bool,
 }
 
 impl SessionSlot {

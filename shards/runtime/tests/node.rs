@@ -25,6 +25,35 @@ fn placements(
 }
 
 #[test]
+fn lazy_messages_keep_their_order_and_a_full_lane_wakes_its_receiver() {
+    const COUNT: u64 = 1_000;
+    let (sender, done) = channel();
+    let client = machine(|_, event, effects: &mut Effects<u64>| match event {
+        Event::Started => (0..COUNT).for_each(|message| {
+            let (to, lane) = (ShardId(1), io_api::Lane::Request);
+            effects.push(Effect::Mesh { to, lane, is_lazy: true, message });
+        }),
+        Event::Mesh { from, .. } => effects.request(from, COUNT),
+        _ => {}
+    });
+    let mut expected = 0;
+    let server = machine(move |_, event, effects: &mut Effects<u64>| {
+        let Event::Mesh { from, message } = event else { return };
+        assert_eq!(message, expected);
+        expected += 1;
+        if message == COUNT / 2 {
+            effects.reply(from, 0);
+        } else if message == COUNT {
+            sender.send(()).expect("the test waits");
+        }
+    });
+    let settings = Settings { lane_slots: 8, ..Settings::default() };
+    let node = start(vec![vec![client], vec![server]], settings);
+    next(&done);
+    stop(node);
+}
+
+#[test]
 fn requests_and_replies_keep_their_order_through_full_lanes() {
     const COUNT: u64 = 20_000;
     let (sender, done) = channel();

@@ -10,7 +10,7 @@ mod pass;
 use base::{Duration, Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use io_api::Tunable;
 use shard_messages::{
-    FetchMode, FetchPartition, Follower, ReadCause, Readiness, Reply, SessionFetch,
+    FetchMode, FetchPartition, Follower, Message, ReadCause, Readiness, Reply, SessionFetch,
     SessionPartition, SessionReport,
 };
 
@@ -80,7 +80,7 @@ enum State {
     /// An update once any partition needs the next fetch.
     Quiet,
     /// [`Reply::SessionChanged`] at the next change. Only it knows what it has sent since.
-    Streaming,
+    Announcing,
     /// No update is due, because the home shard will send its next fetch to this owner.
     Reported,
 }
@@ -247,7 +247,7 @@ impl Subscriptions {
                 };
                 entry.activate((slot, active), partitions, follower.zip(Some(*fetched_at)));
                 let owes_update =
-                    matches!(state, State::Quiet | State::Delayed { .. } | State::Streaming);
+                    matches!(state, State::Quiet | State::Delayed { .. } | State::Announcing);
                 if needs_read && owes_update && !std::mem::replace(is_woken, true) {
                     self.woken.push(watcher.id);
                 }
@@ -379,7 +379,7 @@ impl Subscriptions {
         (subscription.state, subscription.is_woken) = (State::Quiet, false);
         if let Some(by) = by {
             let report =
-                SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
+                SessionReport { session: id.session, is_quiet: true, ..Default::default() };
             cx.reply(by, Reply::Session(Some(report)));
         }
         true
@@ -399,7 +399,7 @@ impl Subscriptions {
         self.blocked.remove(&id);
         match subscription.state {
             State::Reported => return,
-            State::Streaming => return subscription.announce_change(cx, id),
+            State::Announcing => return subscription.announce_change(cx, id),
             State::Delayed { until, .. } if until < cx.now.mono => return,
             _ => {}
         }
@@ -419,7 +419,11 @@ impl Subscriptions {
         if results.is_empty() {
             cx.mail.spares.session_results.recycle(std::mem::take(&mut results));
         }
-        let report = SessionReport { session: id.session, partitions: results, is_quiet };
+        let is_complete = subscription.mode.is_consumer()
+            && readiness.reaches(subscription.bytes_min().max(1))
+            && results.len() == subscription.active.len();
+        let report =
+            SessionReport { session: id.session, partitions: results, is_quiet, is_complete };
         subscription.send(cx, id.home, report, readiness);
     }
 
@@ -479,6 +483,13 @@ impl Subscription {
         }
     }
 
+    fn bytes_min(&self) -> u32 {
+        match self.state {
+            State::Requested { bytes_min, .. } => bytes_min,
+            _ => 0,
+        }
+    }
+
     fn fail_request(&mut self, cx: &mut Context<'_>) {
         if let Some(requester) = self.requester() {
             cx.reply(requester, Reply::Session(None));
@@ -509,7 +520,8 @@ impl Subscription {
         report: SessionReport,
         found: Readiness,
     ) {
-        let reported = if self.stays_open { State::Streaming } else { State::Reported };
+        let reported =
+            if self.stays_open || report.is_complete { State::Announcing } else { State::Reported };
         let spares = &mut cx.mail.spares.session_results;
         match self.state {
             State::Requested { by, bytes_min, is_shared, until, .. } => {
@@ -539,6 +551,12 @@ impl Subscription {
 
     fn announce_change(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
         self.state = State::Reported;
-        cx.reply(Requester { shard: id.home, id: Token::NONE }, Reply::SessionChanged(id.session));
+        let body = Reply::SessionChanged(id.session);
+        if self.stays_open {
+            cx.reply(Requester { shard: id.home, id: Token::NONE }, body);
+        } else {
+            // It matters only once the consumer's next fetch has woken the home shard.
+            cx.mail.send_lazily(cx.effects, id.home, Message::Reply { id: Token::NONE, body });
+        }
     }
 }

@@ -77,7 +77,7 @@ impl Fixture {
             std::iter::from_fn(|| self.shard.reply()).filter_map(|(_, reply)| match reply {
                 Reply::Session(Some(report)) | Reply::SessionUpdate(report) => Some(report),
                 Reply::SessionChanged(session) => {
-                    Some(SessionReport { session, partitions: Vec::new(), is_quiet: false })
+                    Some(SessionReport { session, ..Default::default() })
                 }
                 _ => None,
             });

@@ -209,8 +209,7 @@ impl Sessions {
 
     /// An owner is no longer quiet. Returns the session's latest request.
     pub(crate) fn on_update(&mut self, id: i32, owner: ShardId) -> Option<Token> {
-        let session = self.get(id)?;
-        session.set_quiet(owner, false).then(|| session.request())?
+        self.get(id)?.on_update(owner)
     }
 
     /// Tells the owners of closed sessions. Call it after anything that can close or evict one.
@@ -469,7 +468,11 @@ mod tests {
             session.route(|key| Ok((broker_replicas::fixture::key(key.partition), ShardId(0))));
             let owners = session.owners_due(Instant::ZERO, base::Duration::MAX).count();
             assert_eq!((owners, changes(session).len()), expected, "{mode:?}");
-            session.set_quiet(ShardId(0), true);
+            session.on_report(
+                ShardId(0),
+                &shard_messages::SessionReport { is_quiet: true, ..Default::default() },
+                false,
+            );
         }
     }
 

@@ -10,7 +10,7 @@ use base::{
 use broker_codecs::{FetchKey, FetchPosition, ListedResults, ListedState, TopicKey};
 use protocol::ErrorCode;
 use shard_messages::{
-    FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot,
+    FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionReport, SessionSlot,
 };
 use telemetry::FollowerConnection;
 
@@ -76,6 +76,8 @@ struct Entry {
     /// The [`Session::route_generation`] in which it was last routed.
     routed_in: u64,
     is_changed: bool,
+    /// Whether the last response had its records, and only its offset has changed since.
+    is_continued: bool,
     /// See [`SessionSlot::owner_index`].
     owner_index: u32,
     streamed: Streamed,
@@ -102,6 +104,9 @@ struct Owner {
     is_quiet: bool,
     /// Whether it has sent an update with results, and sends no others before its next request.
     has_updated: bool,
+    /// The results of its [complete](shard_messages::SessionReport::is_complete) report that the
+    /// consumer has yet to pass. Anything else that changes here or on the owner makes it `None`.
+    unread: Option<usize>,
     /// When it was last told that a request had arrived.
     notified_at: Instant,
 }
@@ -128,7 +133,7 @@ impl Session {
     ) {
         let index = self.find_or_add(key, position, sent);
         let (slot, entry) = self.entries.at(index).expect("it was just found");
-        entry.position = position;
+        entry.set_position(position);
         entry.mark_changed(Bookmark { key: slot, index: index as u32 }, &mut self.changed);
     }
 
@@ -179,6 +184,7 @@ impl Session {
             route: None,
             routed_in: 0,
             is_changed: true,
+            is_continued: false,
             owner_index: 0,
             streamed: Streamed::Nothing,
         };
@@ -257,6 +263,7 @@ impl Session {
         }
         (entry.sent, entry.sent_stable_offset) = (fetched.offsets(), fetched.last_stable_offset);
         entry.mark_changed(mark, &mut self.changed);
+        entry.is_continued = fetched.bytes > 0;
         if fetched.bytes > 0 {
             self.counter += 1;
             entry.rank = self.counter;
@@ -300,7 +307,7 @@ impl Session {
                 return false;
             }
             if entry.position != position {
-                entry.position = position;
+                entry.set_position(position);
                 entry.mark_changed(Bookmark { key: slot, index: index as u32 }, &mut self.changed);
             }
             // Without earlier offsets the owner reports the partition, which replaces its state.
@@ -359,6 +366,7 @@ impl Session {
         } else {
             (self.mode, self.authority) = (Some(mode.clone()), authority);
             self.expire_routes();
+            self.owners.iter_mut().for_each(|owner| owner.unread = None);
             for (index, (&key, entry)) in (0..).zip(self.entries.iter_mut()) {
                 entry.mark_changed(Bookmark { key, index }, &mut self.changed);
             }
@@ -423,8 +431,10 @@ impl Session {
                 entry.is_changed = false;
                 continue;
             }
+            let mut is_read = std::mem::take(&mut entry.is_continued);
             if entry.route.is_none() || entry.routed_in != self.route_generation {
                 let route = locate(&entry.key);
+                is_read &= route.ok() == entry.route;
                 rejected.extend(route.err().map(|code| (slot, Fetched::rejected(code))));
                 entry.routed_in = self.route_generation;
                 if let Some((_, old)) = std::mem::replace(&mut entry.route, route.ok())
@@ -434,7 +444,10 @@ impl Session {
                 }
             }
             if let Some((key, shard)) = entry.route {
-                let changes = &mut owner(&mut self.owners, shard).changes;
+                let Owner { changes, unread, .. } = owner(&mut self.owners, shard);
+                if let Some(count) = *unread {
+                    *unread = count.checked_sub(1).filter(|_| is_read && entry.is_at_end());
+                }
                 if changes.len() == changes.capacity() {
                     changes.reserve(share);
                 }
@@ -486,13 +499,24 @@ impl Session {
     /// The empty `spare` collects the next ones.
     pub(crate) fn take_changes(&mut self, shard: ShardId, spare: Changes) -> Changes {
         let owner = owner(&mut self.owners, shard);
-        (owner.is_quiet, owner.has_updated) = (false, false);
+        (owner.is_quiet, owner.has_updated, owner.unread) = (false, false, None);
         std::mem::replace(&mut owner.changes, spare)
     }
 
-    /// An owner that owes no reply has sent an update with results.
-    pub(crate) fn set_updated(&mut self, shard: ShardId) {
-        owner(&mut self.owners, shard).has_updated = true;
+    /// The pending request uses this report, which is an update if the owner owed no reply.
+    pub(crate) fn on_report(&mut self, shard: ShardId, report: &SessionReport, is_update: bool) {
+        let owner = owner(&mut self.owners, shard);
+        (owner.is_quiet, owner.has_updated) = (report.is_quiet && !is_update, is_update);
+        owner.unread = report.is_complete.then_some(report.partitions.len());
+    }
+
+    /// Takes the changes for the owners whose records the consumer has all read, and treats these
+    /// as quiet. They would only reply that they have nothing.
+    pub(crate) fn take_exhausted(&mut self) -> impl Iterator<Item = (ShardId, &mut Changes)> {
+        self.owners.iter_mut().filter(|it| it.unread == Some(0)).map(|owner| {
+            (owner.is_quiet, owner.unread) = (true, None);
+            (owner.shard, &mut owner.changes)
+        })
     }
 
     /// Takes the changes for the only owner, if it need not reply to them, and treats it as quiet.
@@ -507,14 +531,27 @@ impl Session {
         Some((owner.shard, std::mem::replace(&mut owner.changes, spares.take())))
     }
 
-    /// Returns false if the shard has no subscription.
-    pub(crate) fn set_quiet(&mut self, shard: ShardId, is_quiet: bool) -> bool {
-        let found = self.owners.binary_search_by_key(&shard, |owner| owner.shard);
-        found.map(|index| self.owners[index].is_quiet = is_quiet).is_ok()
+    /// An owner has sent an update. Returns the request that it concerns. The end of a complete
+    /// report concerns none, because the results remain valid.
+    pub(super) fn on_update(&mut self, shard: ShardId) -> Option<Token> {
+        let index = self.owners.binary_search_by_key(&shard, |owner| owner.shard).ok()?;
+        let owner = &mut self.owners[index];
+        owner.is_quiet = false;
+        if owner.unread.take().is_some() { None } else { self.request }
     }
 }
 
 impl Entry {
+    #[inline(always)]
+    fn set_position(&mut self, new: FetchPosition) {
+        let old = std::mem::replace(&mut self.position, new);
+        self.is_continued = self.is_continued && old == FetchPosition { offset: old.offset, ..new };
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.known().is_some_and(|it| it.high_watermark.0 == self.position.offset)
+    }
+
     #[inline]
     fn for_owner(&self, key: PartitionKey) -> SessionPartition {
         let (mut part, known) = (self.position.of(key), self.known());
@@ -580,6 +617,7 @@ fn find_or_add_owner(owners: &mut Vec<Owner>, shard: ShardId) -> usize {
             changes: Vec::new(),
             is_quiet: false,
             has_updated: false,
+            unread: None,
             notified_at: Instant::ZERO,
         };
         owners.insert(index, new);
@@ -597,12 +635,12 @@ mod tests {
         let notify = |it: &mut Session| {
             it.take_notification(Instant::ZERO, &mut Spares::default()).is_some()
         };
-        session.set_updated(shard);
+        session.on_report(shard, &SessionReport::default(), true);
         assert_eq!([notify(&mut session), notify(&mut session)], [true, false]);
         assert_eq!(session.busy_owners().count(), 0);
 
         for requested in [shard, ShardId(2)] {
-            session.set_updated(shard);
+            session.on_report(shard, &SessionReport::default(), true);
             session.take_changes(requested, Vec::new());
             assert!(!notify(&mut session), "after a request to shard {requested}");
         }

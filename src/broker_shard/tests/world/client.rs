@@ -277,6 +277,11 @@ impl World {
         self.fake.trace().lines().filter(|l| l.contains("> Mesh") && has_body(l)).count()
     }
 
+    /// The turns of all cores so far.
+    pub(crate) fn core_turns(&mut self) -> u64 {
+        self.fake.turns(self.node)
+    }
+
     /// The completed file reads in the retained trace.
     pub(crate) fn reads(&self) -> usize {
         self.fake.trace().lines().filter(|line| line.contains("< read for ")).count()
@@ -604,7 +609,11 @@ impl World {
     }
 
     pub(crate) fn pause(&mut self) {
-        let until = self.now() + Duration::from_millis(20);
+        self.pause_for(Duration::from_millis(20));
+    }
+
+    pub(crate) fn pause_for(&mut self, time: Duration) {
+        let until = self.now() + time;
         self.fake.wake_at(until, 0);
         while let Some(event) = self.next_event(until) {
             if matches!(event, WorldEvent::Timer(_)) {

@@ -30,9 +30,19 @@ impl Consumer {
 
     fn send(&mut self, world: &mut World, request: FetchRequest) -> client::InFlight {
         world.pause();
+        let connection = world.connect();
+        self.send_on(world, connection, request)
+    }
+
+    fn send_on(
+        &mut self,
+        world: &mut World,
+        connection: sim_driver::ClientSocket,
+        request: FetchRequest,
+    ) -> client::InFlight {
         let request = FetchRequest { session_id: self.id, session_epoch: self.epoch, ..request };
         self.epoch += 1;
-        world.send(12, &request)
+        world.send_on(connection, 12, &request)
     }
 
     fn round_trip(&mut self, world: &mut World, request: FetchRequest) -> FetchResponse {
@@ -112,11 +122,60 @@ fn only_the_owner_of_a_changed_partition_is_involved() {
         assert_eq!(consumer.round_trip(&mut world, client::fetch("t", index, 2, 10)).responses, []);
     }
     assert!(world.now().since(start) < Duration::from_secs(10));
-    // Six partitions are on other shards. Each costs an update, then a request and its reply.
-    assert_eq!((world.sent("SessionUpdate"), world.sent("Session") - before), (6, 12));
+    // Six partitions are on other shards. Each costs an update, then a notification.
+    assert_eq!((world.sent("SessionUpdate"), world.sent("Session") - before), (6, 6));
     consumer.epoch = -1;
     consumer.round_trip(&mut world, poll(0));
     assert_eq!(world.sent("CloseSession"), 3);
+}
+
+#[test]
+fn a_fetch_at_the_end_of_the_last_records_wakes_only_its_own_shard() {
+    let (mut world, mut consumer) = Consumer::start(1);
+    let connection = world.connect();
+    let mut pending = consumer.send_on(&mut world, connection, poll(LONG_POLL_MS));
+    let mut turns = Vec::new();
+    for index in 0..PARTITIONS {
+        append(&mut world, "t", index, &["b"]);
+        world.receive::<FetchRequest>(12, &pending);
+        world.pause();
+        let before = world.core_turns();
+        pending = consumer.send_on(&mut world, connection, client::fetch("t", index, 2, 500));
+        world.pause_for(Duration::from_millis(1));
+        turns.push(world.core_turns() - before);
+    }
+    assert_eq!(turns, [1; PARTITIONS as usize]);
+}
+
+#[test]
+fn a_record_that_crosses_the_next_fetch_is_delivered_at_once() {
+    for seed in 0..4 {
+        let ((mut world, mut consumer), mut random) = (Consumer::start(seed), Random::new(seed));
+        let (reader, writer) = (world.connect(), world.connect());
+        let (mut ends, mut position) = ([1; PARTITIONS as usize], (0, 1));
+        for step in 0..300 {
+            let index = step / 40;
+            let end = &mut ends[index as usize];
+            let fetch = client::fetch_all("t", &[position], LONG_POLL_MS);
+            let (produce, start) = (client::produce("t", index, batch(&["b"])), world.now());
+            let gap = Duration::from_micros(random.below(300));
+            let (fetched, written) = if random.chance(50) {
+                let fetched = consumer.send_on(&mut world, reader, fetch);
+                world.pause_for(gap);
+                (fetched, world.send_on(writer, 9, &produce))
+            } else {
+                let written = world.send_on(writer, 9, &produce);
+                world.pause_for(gap);
+                (consumer.send_on(&mut world, reader, fetch), written)
+            };
+            let found = rows(world.receive::<FetchRequest>(12, &fetched));
+            assert_eq!(client::values(&found[&index]), ["b"]);
+            assert!(world.now().since(start) < Duration::from_millis(5), "{seed}, {step}");
+            world.receive::<protocol::ProduceRequest>(9, &written);
+            *end += 1;
+            position = (index, *end);
+        }
+    }
 }
 
 #[test]

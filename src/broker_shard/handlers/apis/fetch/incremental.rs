@@ -1,10 +1,12 @@
 //! A Fetch within a session. It involves only the partitions that changed, and their owners.
 
-use base::{Duration, ShardId};
+use base::{Duration, ShardId, Token};
 use broker_codecs::FetchKey;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::typed::SessionReply;
-use shard_messages::{FetchMode, Fetched, ReadCause, Readiness, SessionFetch, SessionSlot};
+use shard_messages::{
+    FetchMode, Fetched, Message, ReadCause, Readiness, Request, SessionFetch, SessionSlot,
+};
 
 use super::response::{self, apply_max_bytes};
 use super::{implicit, locate, locate_as};
@@ -60,6 +62,9 @@ pub(super) fn start(
         exchange.ensure_timer(wait.until);
         return exchange.wait(fetch);
     }
+    if fetch.mode.is_consumer() && wait.bytes_min > 0 {
+        fetch.notify_exhausted(exchange);
+    }
     let (now, interval) =
         (exchange.cx.now.mono, notification_interval(exchange, &fetch.mode, wait));
     fetch.owners.set(current(exchange, id).owners_due(now, interval), Awaited);
@@ -96,7 +101,7 @@ impl Continuation for IncrementalFetch {
         let results = match reply {
             SessionReply::Report(report) => {
                 self.owners.on_report(from);
-                session.set_quiet(from, report.is_quiet);
+                session.on_report(from, &report, false);
                 report.partitions
             }
             SessionReply::Expired => return self.fail(exchange, SessionError::NotFound),
@@ -110,7 +115,7 @@ impl Continuation for IncrementalFetch {
                 }
                 (SessionReply::Update(report), ..) => {
                     self.owners.set([from], Updated);
-                    session.set_updated(from);
+                    session.on_report(from, &report, true);
                     report.partitions
                 }
                 _ => {
@@ -194,6 +199,19 @@ impl IncrementalFetch {
         cx.mail.charge_work(cx.setup.shard, changes.len());
         exchange.notify(owner, self.request_for(changes));
         true
+    }
+
+    /// Passes a consumer's new positions to the owners that have no further records, and lets them
+    /// sleep. One that gets records meanwhile sees this message, or this shard sees its announcement.
+    fn notify_exhausted(&self, exchange: &mut Exchange<'_>) {
+        let Exchange { cx, caches, .. } = exchange;
+        let session = caches.sessions.get(self.session).expect("the session was just opened");
+        for (owner, changes) in session.take_exhausted() {
+            let changes = std::mem::replace(changes, cx.mail.spares.session_changes.take());
+            cx.mail.charge_work(cx.setup.shard, changes.len());
+            let body = Request::Session(self.request_for(changes));
+            cx.mail.send_lazily(cx.effects, owner, Message::Request { id: Token::NONE, body });
+        }
     }
 
     /// The first request to a session's only owner.
