@@ -9,6 +9,7 @@ use harness::Process;
 
 use super::network::APPLICATION;
 use super::results::Harm;
+use super::scene::{self, Scene};
 use crate::client_programs::checker::{History, KEYS};
 use crate::client_programs::{Library, lines};
 
@@ -90,9 +91,13 @@ pub(super) const KINDS: [Kind; 7] = [
 
 impl Kind {
     /// The most that this client may suffer, given these runs on Kafka.
-    pub(super) fn limit(&self, kafka: &[Harm]) -> Harm {
+    pub(super) fn limit(&self, scene: &Scene, kafka: &[Harm]) -> Harm {
         let has_moved = kafka.iter().any(|it| it.lost > 0);
-        let reread = if kafka.iter().any(|it| it.reread > 0) { UNCOMMITTED_RECORDS_MAX } else { 0 };
+        // Java rejoins its group when the replicas' racks change, and does not commit the positions
+        // that it has yet to validate. On Kafka too, that happens in only some runs.
+        let rejoins = self.name == "java" && scene.has(scene::Kind::Reassign);
+        let rereads = rejoins || kafka.iter().any(|it| it.reread > 0);
+        let reread = if rereads { UNCOMMITTED_RECORDS_MAX } else { 0 };
         let margin = self.margin(if has_moved { self.blind_ms } else { 0 });
         Harm::limit(kafka, Harm { reread, ..margin })
     }

@@ -96,7 +96,7 @@ impl Kafka {
         loop {
             let references = References::parse(&fs::read_to_string(&self.file).unwrap_or_default());
             let runs = references.of(scene, KINDS[0].name).len();
-            let limit = |kind: &Kind| kind.limit(references.of(scene, kind.name));
+            let limit = |kind: &Kind| kind.limit(scene, references.of(scene, kind.name));
             let findings = (runs > 0).then(|| judge(scene, harms, limit));
             if runs >= runs_max || findings.as_ref().is_some_and(Vec::is_empty) {
                 return findings.unwrap_or_default();
