@@ -554,7 +554,7 @@ impl Exchange<'_> {
         self.requests.server_mut().start_consumer_fetch(self.id, max_wait_ms).unwrap_or(u32::MAX)
     }
 
-    /// How many bytes from the logs' caches a Fetch response may hold now.
+    /// How many bytes from the caches of logs and remote reads a Fetch response may hold now.
     pub(super) fn cached_bytes_max(&self, mode: &FetchMode) -> u32 {
         let is_scarce = mode.is_consumer() && self.requests.server().are_responses_piling_up();
         if is_scarce { SCARCE_CACHED_BYTES } else { u32::MAX }

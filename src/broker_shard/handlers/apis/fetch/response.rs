@@ -116,7 +116,7 @@ fn count(exchange: &mut Exchange<'_>, topic: &TopicKey, counters: TopicCounters)
     }
 }
 
-/// Applies the limits on all records and on those from the logs' caches, in the given order. The
+/// Applies the limits on all records and on those from memory, in the given order. The
 /// first partition with records keeps its first batch whatever its size (KIP-74).
 pub(super) fn apply_max_bytes<'a>(
     results: impl Iterator<Item = &'a mut Fetched>,
@@ -125,10 +125,12 @@ pub(super) fn apply_max_bytes<'a>(
 ) {
     let (mut left, mut cached_left, mut is_first) = (bytes_max, cached_bytes_max, true);
     for fetched in results {
-        let is_cached = !fetched.is_remote && matches!(*fetched.parts, [Part::Bytes(_), ..]);
+        let is_cached = matches!(*fetched.parts, [Part::Bytes(_), ..]);
         if !is_first {
             let room = if is_cached { left.min(cached_left) } else { left };
             fetched.truncate(if fetched.exceeds_limit { 0 } else { room });
+        } else if is_cached {
+            fetched.truncate(cached_left.max(fetched.first_batch_bytes));
         }
         is_first &= fetched.bytes == 0;
         left = left.saturating_sub(fetched.bytes);
@@ -147,4 +149,24 @@ fn traffic_of<T: Borrow<Fetched>>(partitions: &[(FetchKey, T)], is_replica: bool
         }
     }
     counters
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_from_memory_are_limited_but_keep_the_first_batch() {
+        for (first_batch_bytes, expected) in [(10, [40, 0]), (70, [70, 0])] {
+            let mut results = [true, false].map(|is_remote| Fetched {
+                parts: vec![Part::Bytes(vec![0; 100].into())].into(),
+                bytes: 100,
+                first_batch_bytes,
+                is_remote,
+                ..Fetched::empty()
+            });
+            apply_max_bytes(results.iter_mut(), 1_000, 40);
+            assert_eq!(results.map(|it| it.bytes), expected);
+        }
+    }
 }
