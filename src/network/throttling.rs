@@ -16,12 +16,6 @@ const RECORD_BYTES_PER_NANO: u64 = 2;
 /// Consumers that share a quota would retry at the same instant, and the quickest would always win.
 const FETCH_JITTER_MS: u64 = 100;
 
-/// A client waits for the throttle time that it is told, even if its quota is raised. Beyond the
-/// default `delivery.timeout.ms`, that wait only fails its records. It is then told the shorter
-/// time, so that its next request waits here, where it can be freed (decision 0029).
-const TOLD_TIME_MAX: Duration = Duration::from_secs(120);
-const TOLD_TIME_INSTEAD: Duration = Duration::from_secs(10);
-
 /// The quotas that a request is subject to. All but `Exempt` include the request quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Subject {
@@ -150,8 +144,7 @@ impl Metering {
             Subject::ThrottledFetch(throttle) => throttle,
         };
         let throttle = for_bytes.max(record(Kind::Request, seconds));
-        let told = if throttle > TOLD_TIME_MAX { TOLD_TIME_INSTEAD } else { throttle };
-        let ms = told.as_nanos().div_ceil(1_000_000) as i32;
+        let ms = i32::try_from(throttle.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX);
         if ms > 0
             && let Some(raised) =
                 protocol::raise_throttle_time(request.api.key, request.version, head, ms)

@@ -130,11 +130,12 @@ fn raising_or_removing_a_quota_frees_its_muted_connections() {
 }
 
 #[test]
-fn a_client_that_is_muted_for_minutes_is_told_to_return_sooner() {
+fn a_client_that_is_muted_for_minutes_is_told_the_whole_time() {
     let mut world = node();
     set_quota(&mut world, "producer_byte_rate", Some(20.0));
     let request = client::produce("orders", 0, batch(&[&"x".repeat(VALUE_BYTES)]));
     let sockets = connect(&mut world, (1, 1));
     let responses = world.saturate(&sockets, 9, &request, Duration::from_secs(180));
-    assert_eq!(Vec::from_iter(responses[0].iter().map(|it| it.throttle_time_ms)), [10_000]);
+    let [response] = &responses[0][..] else { panic!("it was not muted: {responses:?}") };
+    assert!(response.throttle_time_ms > 180_000, "{response:?}");
 }
