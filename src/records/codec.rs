@@ -154,7 +154,8 @@ impl Compressor {
             Compression::None => Compressor::None(out),
             Compression::Gzip { level } => {
                 let level = match u32::try_from(level) {
-                    Ok(level @ 1..=9) => flate2::Compression::new(level),
+                    // The library's level 1 gives batches a quarter larger than zlib's.
+                    Ok(level @ 1..=9) => flate2::Compression::new(level.max(2)),
                     _ => flate2::Compression::default(),
                 };
                 Compressor::Gzip(Box::new(flate2::write::GzEncoder::new(out, level)))

@@ -50,7 +50,6 @@ impl Compression {
             Compression::None => 1,
             Compression::Snappy | Compression::Lz4 => 3,
             Compression::Gzip { level } => match level {
-                1 => 8,
                 7 => 64,
                 8 | 9 => 256,
                 _ => 24,

@@ -48,6 +48,14 @@ fn a_higher_level_compresses_fewer_bytes_in_a_slice() {
 }
 
 #[test]
+fn the_lowest_gzip_level_is_nearly_as_compact_as_the_default() {
+    let size = |level| {
+        crate::rebuild(&text(150_000), Compression::Gzip { level }, usize::MAX).unwrap().size()
+    };
+    assert!(size(1) < size(6) * 5 / 4, "{} and {}", size(1), size(6));
+}
+
+#[test]
 fn a_small_batch_gets_a_small_encoder_which_is_kept() {
     let (compression, idle) = (Compression::Zstd { level: 22 }, &mut IdleCodecs::default());
     for _ in 0..2 {
