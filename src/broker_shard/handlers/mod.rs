@@ -45,7 +45,9 @@ use network::{ConnectionWork, Role, ServerSettings};
 use pending::PendingRequests;
 use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
-use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Published, Reply};
+use shard_messages::{
+    ConnectionNotice, PartitionUpdate, Progress, Published, Reply, SessionReport,
+};
 use telemetry::{FollowerConnection, ServerReport};
 
 use crate::topic_traffic::TopicTraffic;
@@ -359,10 +361,18 @@ impl Handlers {
         session: i32,
         update: Reply,
     ) {
-        if let Some(id) = self.caches.sessions.on_update(session, from)
+        let (request, was_quiet) =
+            self.caches.sessions.on_update(session, from).unwrap_or_default();
+        if let Some(id) = request
             && let Some(continuation) = self.requests.take_continuation(id)
         {
             continuation.deliver(&mut self.exchange(cx, node, id), from, update);
+        } else if let Reply::SessionUpdate(report @ SessionReport { is_complete: true, .. }) = update
+            // Any other owner may have read it at earlier positions.
+            && was_quiet
+            && let Some(session) = self.caches.sessions.get(session)
+        {
+            session.keep(from, report.partitions);
         }
     }
 

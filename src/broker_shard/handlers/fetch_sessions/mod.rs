@@ -207,8 +207,8 @@ impl Sessions {
         sessions.filter_map(|cached| cached.session.report_follower())
     }
 
-    /// An owner is no longer quiet. Returns the session's latest request.
-    pub(crate) fn on_update(&mut self, id: i32, owner: ShardId) -> Option<Token> {
+    /// See [`Session::on_update`].
+    pub(crate) fn on_update(&mut self, id: i32, owner: ShardId) -> Option<(Option<Token>, bool)> {
         self.get(id)?.on_update(owner)
     }
 

@@ -107,6 +107,8 @@ struct Owner {
     /// The results of its [complete](shard_messages::SessionReport::is_complete) report that the
     /// consumer has yet to pass. Anything else that changes here or on the owner makes it `None`.
     unread: Option<usize>,
+    /// The results of such a report that has arrived between two requests.
+    kept: Vec<(SessionSlot, Fetched)>,
     /// When it was last told that a request had arrived.
     notified_at: Instant,
 }
@@ -500,6 +502,7 @@ impl Session {
     pub(crate) fn take_changes(&mut self, shard: ShardId, spare: Changes) -> Changes {
         let owner = owner(&mut self.owners, shard);
         (owner.is_quiet, owner.has_updated, owner.unread) = (false, false, None);
+        owner.kept.clear();
         std::mem::replace(&mut owner.changes, spare)
     }
 
@@ -508,6 +511,25 @@ impl Session {
         let owner = owner(&mut self.owners, shard);
         (owner.is_quiet, owner.has_updated) = (report.is_quiet && !is_update, is_update);
         owner.unread = report.is_complete.then_some(report.partitions.len());
+    }
+
+    /// Keeps the results of a complete report for the next request, or until the owner's next change.
+    pub(crate) fn keep(&mut self, shard: ShardId, results: Vec<(SessionSlot, Fetched)>) {
+        if let Ok(index) = self.owners.binary_search_by_key(&shard, |owner| owner.shard) {
+            let owner = &mut self.owners[index];
+            (owner.unread, owner.kept) = (Some(results.len()), results);
+        }
+    }
+
+    /// Takes the kept results, and returns those that still match the consumer's positions.
+    pub(crate) fn take_kept(
+        &mut self,
+    ) -> impl Iterator<Item = (ShardId, Vec<(SessionSlot, Fetched)>)> {
+        self.owners.iter_mut().filter(|it| !it.kept.is_empty()).filter_map(|owner| {
+            let results = std::mem::take(&mut owner.kept);
+            owner.unread.take_if(|_| !owner.changes.is_empty());
+            owner.unread.map(|_| (owner.shard, results))
+        })
     }
 
     /// Takes the changes for the owners whose records the consumer has all read, and treats these
@@ -531,13 +553,14 @@ impl Session {
         Some((owner.shard, std::mem::replace(&mut owner.changes, spares.take())))
     }
 
-    /// An owner has sent an update. Returns the request that it concerns. The end of a complete
-    /// report concerns none, because the results remain valid.
-    pub(super) fn on_update(&mut self, shard: ShardId) -> Option<Token> {
+    /// An owner has sent an update. Returns the request that it concerns, and whether the owner was
+    /// quiet. The end of a complete report concerns no request, because the results remain valid.
+    pub(super) fn on_update(&mut self, shard: ShardId) -> Option<(Option<Token>, bool)> {
         let index = self.owners.binary_search_by_key(&shard, |owner| owner.shard).ok()?;
         let owner = &mut self.owners[index];
-        owner.is_quiet = false;
-        if owner.unread.take().is_some() { None } else { self.request }
+        owner.kept.clear();
+        let request = if owner.unread.take().is_some() { None } else { self.request };
+        Some((request, std::mem::take(&mut owner.is_quiet)))
     }
 }
 
@@ -618,6 +641,7 @@ fn find_or_add_owner(owners: &mut Vec<Owner>, shard: ShardId) -> usize {
             is_quiet: false,
             has_updated: false,
             unread: None,
+            kept: Vec::new(),
             notified_at: Instant::ZERO,
         };
         owners.insert(index, new);

@@ -148,6 +148,20 @@ fn a_fetch_at_the_end_of_the_last_records_wakes_only_its_own_shard() {
 }
 
 #[test]
+fn records_that_arrive_between_two_fetches_need_no_request_unless_more_have_followed() {
+    let (mut world, mut consumer) = Consumer::start(1);
+    for (values, requests) in [(&["b"][..], 0), (&["c", "d"], 1)] {
+        let index = PARTITIONS - 1 - requests as i32;
+        values.iter().for_each(|value| _ = append(&mut world, "t", index, &[value]));
+        let before = world.sent("Session");
+        let found = rows(consumer.round_trip(&mut world, poll(LONG_POLL_MS)));
+        assert_eq!(client::values(&found[&index]), values);
+        assert_eq!(world.sent("Session") - before, 2 * requests);
+        consumer.round_trip(&mut world, client::fetch("t", index, 1 + values.len() as i64, 10));
+    }
+}
+
+#[test]
 fn a_record_that_crosses_the_next_fetch_is_delivered_at_once() {
     for seed in 0..4 {
         let ((mut world, mut consumer), mut random) = (Consumer::start(seed), Random::new(seed));

@@ -63,11 +63,13 @@ pub(super) fn start(
         return exchange.wait(fetch);
     }
     if fetch.mode.is_consumer() && wait.bytes_min > 0 {
+        fetch.reports.extend(current(exchange, id).take_kept());
         fetch.notify_exhausted(exchange);
     }
     let (now, interval) =
         (exchange.cx.now.mono, notification_interval(exchange, &fetch.mode, wait));
     fetch.owners.set(current(exchange, id).owners_due(now, interval), Awaited);
+    fetch.owners.set(fetch.reports.iter().map(|(owner, _)| *owner), Updated);
     fetch.send(exchange, cause);
 }
 
