@@ -15,41 +15,41 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The first record and the bytes after it; `None` if it is incomplete or malformed.
+    /// The first record, its key and the bytes after it; `None` if it is incomplete or malformed.
     #[inline(always)]
-    pub(crate) fn parse(mut bytes: &[u8]) -> Option<(Self, &[u8])> {
+    pub(crate) fn parse(mut bytes: &[u8]) -> Option<(Self, &[u8], &[u8])> {
         let size = length(&mut bytes)??;
         let (body, rest) = bytes.split_at_checked(size)?;
         // The attributes byte is unused.
         let body = &mut body.get(1..)?;
-        let head = Self {
-            timestamp_delta: signed(zigzag(body, VARLONG_BYTES_MAX)?),
-            offset_delta: signed(u64::from(zigzag(body, VARINT_BYTES_MAX)? as u32)) as i32,
-            has_key: skip_field(body)?,
-            has_value: skip_field(body)?,
-        };
+        let timestamp_delta = signed(zigzag(body, VARLONG_BYTES_MAX)?);
+        let offset_delta = signed(u64::from(zigzag(body, VARINT_BYTES_MAX)? as u32)) as i32;
+        let (key, has_value) = (field(body)?, field(body)?.is_some());
+        let head = Self { timestamp_delta, offset_delta, has_key: key.is_some(), has_value };
         if !matches!(body, [0]) {
             check_headers(body)?;
         }
-        Some((head, rest))
+        Some((head, key.unwrap_or_default(), rest))
     }
 }
 
 #[inline]
 fn check_headers(mut bytes: &[u8]) -> Option<()> {
     for _ in 0..length(&mut bytes)?? {
-        skip_field(&mut bytes).filter(|has_key| *has_key)?;
-        skip_field(&mut bytes)?;
+        // A header's key may not be null.
+        field(&mut bytes)??;
+        field(&mut bytes)?;
     }
     bytes.is_empty().then_some(())
 }
 
-/// Returns whether the field is non-null.
+/// `Some(None)` for a null field.
 #[inline(always)]
-fn skip_field(bytes: &mut &[u8]) -> Option<bool> {
-    let Some(length) = length(bytes)? else { return Some(false) };
-    *bytes = bytes.get(length..)?;
-    Some(true)
+fn field<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let Some(length) = length(bytes)? else { return Some(None) };
+    let (field, rest) = bytes.split_at_checked(length)?;
+    *bytes = rest;
+    Some(Some(field))
 }
 
 /// `Some(None)` for a negative length.
@@ -108,13 +108,16 @@ mod tests {
             base::varint::write_varint(body.len() as i32 + excess, &mut bytes);
             bytes.extend(body);
             let mut fields = Fields { rest: &bytes };
-            let expected = fields.record().ok().map(|record| Head {
-                timestamp_delta: record.timestamp_delta,
-                offset_delta: record.offset_delta,
-                has_key: record.key.is_some(),
-                has_value: record.value.is_some(),
+            let expected = fields.record().ok().map(|record| {
+                let head = Head {
+                    timestamp_delta: record.timestamp_delta,
+                    offset_delta: record.offset_delta,
+                    has_key: record.key.is_some(),
+                    has_value: record.value.is_some(),
+                };
+                (head, record.key.unwrap_or_default(), fields.rest)
             });
-            prop_assert_eq!(Head::parse(&bytes), expected.map(|head| (head, fields.rest)));
+            prop_assert_eq!(Head::parse(&bytes), expected);
         }
     }
 }

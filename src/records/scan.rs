@@ -74,13 +74,13 @@ impl BatchScanner {
         self.scanner.pause_after(budget)
     }
 
-    /// See [`Scanner::next_with_key`].
+    /// See [`Scanner::next`].
     pub(crate) fn next(
         &mut self,
         pause_at: usize,
         on_key: impl FnMut(&[u8], u64),
     ) -> Result<Option<Head>, BatchError> {
-        let next = self.scanner.next_with_key(pause_at, on_key);
+        let next = self.scanner.next(pause_at, on_key);
         let head = next.map_err(|failure| failure.at(self.index))?;
         if head.is_some() {
             self.left -= 1;
@@ -173,9 +173,14 @@ impl Scanner {
         self.window.buffered_bytes()
     }
 
-    /// Scans the next record. Returns `None` if it reaches `pause_at` first.
+    /// Scans the next record. Returns `None` if it reaches `pause_at` first. `on_key` gets each
+    /// chunk of the key and the number of key bytes left.
     #[inline]
-    pub(crate) fn next(&mut self, pause_at: usize) -> Result<Option<Head>, Failure> {
+    pub(crate) fn next(
+        &mut self,
+        pause_at: usize,
+        mut on_key: impl FnMut(&[u8], u64),
+    ) -> Result<Option<Head>, Failure> {
         // A valid record that is buffered and within the budget is parsed in one step. All others
         // are read field by field, so errors do not depend on block boundaries.
         if matches!(self.next_field, Field::Record) && self.work < pause_at {
@@ -183,7 +188,10 @@ impl Scanner {
                 self.window.peek(base::varint::VARINT_BYTES_MAX).map_err(Failure::Stream)?;
             let budget = pause_at - self.work - 1;
             let bytes = bytes.get(..budget.min(self.record_bytes_max)).unwrap_or(bytes);
-            if let Some((head, rest)) = Head::parse(bytes) {
+            if let Some((head, key, rest)) = Head::parse(bytes) {
+                if !key.is_empty() {
+                    on_key(key, 0);
+                }
                 let size = bytes.len() - rest.len();
                 self.window.consume(size);
                 self.position += size as u64;
@@ -191,12 +199,11 @@ impl Scanner {
                 return Ok(Some(head));
             }
         }
-        self.next_with_key(pause_at, |_, _| ())
+        self.next_by_fields(pause_at, on_key)
     }
 
-    /// Like [`Self::next`]. `on_key` gets each chunk of the key and the number of key bytes left.
     #[inline(never)]
-    pub(crate) fn next_with_key(
+    fn next_by_fields(
         &mut self,
         pause_at: usize,
         mut on_key: impl FnMut(&[u8], u64),

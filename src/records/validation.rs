@@ -265,7 +265,7 @@ impl Validator {
                 *position = bytes.len() - rest.len();
                 return Ok(false);
             }
-            let Some((head, after)) = Head::parse(rest) else {
+            let Some((head, _, after)) = Head::parse(rest) else {
                 return Err(malformed(rest, self.index));
             };
             self.record(head);
@@ -278,7 +278,7 @@ impl Validator {
     /// Validates compressed records. Returns whether it reached the end.
     fn stream(&mut self, scanner: &mut Scanner, stop_at: usize) -> Result<bool, BatchError> {
         while self.index < self.count {
-            match scanner.next(stop_at).map_err(|failure| failure.at(self.index))? {
+            match scanner.next(stop_at, |_, _| ()).map_err(|failure| failure.at(self.index))? {
                 Some(head) => self.record(head),
                 None => return Ok(false),
             }
