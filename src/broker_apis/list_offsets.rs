@@ -43,17 +43,22 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let is_follower = request.replica_id >= 0;
     let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
     set_search_timeout(exchange, &request);
-    let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+        let is_allowed = is_broker
+            || topic.partitions.is_empty()
+            || exchange.access().allows(Describe, Topic, &topic.name);
+        ((topic.name, is_allowed), topic.partitions)
+    }));
     fan_out_topics(
         exchange,
         topics,
-        |exchange, topic, partition| {
-            let known = match is_broker || exchange.access().allows(Describe, Topic, topic) {
+        |exchange, (topic, is_allowed), partition| {
+            let known = match is_allowed {
                 true => is_known(partition.timestamp, version),
                 false => Err(Topic.error()),
             };
             let index = PartitionIndex(partition.partition_index);
-            let route = known.and_then(|()| exchange.cx.locate(topic, index));
+            let route = known.and_then(|()| exchange.locate_with(topic, |_| index));
             let part = route.map(|(key, owner)| {
                 let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
                 let timestamp = partition.timestamp;
@@ -65,7 +70,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         move |exchange, outcomes| {
             let topics = outcomes.into_topics(
                 |index, found| row(version, index, found),
-                |name, partitions| ListOffsetsTopicResponse {
+                |(name, _), partitions| ListOffsetsTopicResponse {
                     name,
                     partitions,
                     ..Default::default()

@@ -155,6 +155,18 @@ impl Searcher {
         self.cache.get(offset).transpose()
     }
 
+    /// The result of a search for `timestamp`, if that needs no read.
+    pub(crate) fn known_timestamp(
+        &self,
+        segments: &Segments,
+        timestamp: i64,
+    ) -> Option<Option<FoundTimestamp>> {
+        match self.cache.record_at(timestamp, segments.local_log_start_offset()) {
+            None => TimestampSearch::is_futile(segments, timestamp).then_some(None),
+            found => Some(found),
+        }
+    }
+
     /// The block of this segment's offset index that the last search has read, if any.
     pub(crate) fn cached_index(&self, segment: Offset) -> &[OffsetEntry] {
         self.cache.index_block(segment)
@@ -243,7 +255,7 @@ impl Searcher {
         {
             let mut search = self.take(token).expect("a queued search is in its slot");
             let next = search.restart(segments, &self.cache);
-            self.step(token, search, next, out, events);
+            self.step(segments, (token, search), next, out, events);
         }
     }
 
@@ -262,8 +274,9 @@ impl Searcher {
         if self.has_too_many_timestamp_searches(segments.tuning()) {
             return None;
         }
-        let search = TimestampSearch::new(timestamp, segments[0].base);
-        Some(self.start(Search::Timestamp(search), TimestampSearch::first_read(segments), out))
+        let mut search = TimestampSearch::new(timestamp, segments[0].base);
+        let first_read = search.first_read(segments);
+        Some(self.start(Search::Timestamp(search), first_read, out))
     }
 
     /// Whether the largest timestamps of these segments are known. If not, a search loads them,
@@ -374,7 +387,7 @@ impl Searcher {
             Next::ScanBatch => self.batch_queue.push_front(token),
             _ => {}
         }
-        self.step(token, search, next, out, events);
+        self.step(segments, (token, search), next, out, events);
         self.start_queued(segments, out, events);
         Ok(())
     }
@@ -436,14 +449,14 @@ impl Searcher {
                         self.batch_read = Some(token);
                         search.read_batch(segments, at)
                     }
-                    None => restart_timestamp_search(search, segments),
+                    None => search.restart_at(segments, segments[0].base),
                 },
                 Search::Invalidated(Some(_)) => search.restart(segments, &self.cache),
                 other => base::unexpected(&other),
             };
             let is_paused = matches!(next, Next::ScanBatch);
             self.batch_queue.pop_front_if(|_| !is_paused);
-            self.step(token, search, next, out, events);
+            self.step(segments, (token, search), next, out, events);
             if is_shared && !is_paused {
                 return;
             }
@@ -466,8 +479,8 @@ impl Searcher {
     /// Issues the next read of a search, or reports its result.
     fn step(
         &mut self,
-        token: Token,
-        search: Search,
+        segments: &Segments,
+        (token, search): (Token, Search),
         next: Next,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
@@ -475,6 +488,11 @@ impl Searcher {
         let ticket = Ticket(token);
         if matches!(next, Next::Corrupt) {
             self.corrupt = search.segment();
+        }
+        if let (Next::Timestamp(Some(found)), Search::Timestamp(search)) = (&next, &search)
+            && let Some(wanted) = search.timestamp()
+        {
+            self.cache.set_record(wanted, *found, segments.local_log_start_offset());
         }
         let (event, result) = match (next, &search) {
             (next @ (Next::Read { .. } | Next::QueueBatch | Next::ScanBatch), _) => {
@@ -561,7 +579,7 @@ impl Search {
             *self = Self::Timestamp(search);
         }
         if let Self::Timestamp(search) = self {
-            return restart_timestamp_search(search, segments);
+            return search.restart_at(segments, segments[0].base);
         }
         let stored = segments[0].base..segments.written_end();
         let Some(offset) = self.sought_offset().filter(|it| stored.contains(it)) else {
@@ -576,9 +594,4 @@ impl Search {
         *self = Self::Offset(search);
         first_read
     }
-}
-
-fn restart_timestamp_search(search: &mut TimestampSearch, segments: &Segments) -> Next {
-    *search = search.restarted_at(segments[0].base);
-    TimestampSearch::first_read(segments)
 }

@@ -20,6 +20,7 @@ mod short_reads;
 mod slices;
 mod summary;
 mod tiering;
+mod timestamps;
 mod truncation;
 
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Uuid};

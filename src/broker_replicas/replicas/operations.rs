@@ -241,7 +241,7 @@ pub(super) fn must_wait(logs: &LogSet, key: PartitionKey, operation: &Operation)
 
 /// ListOffsets.
 impl Operations {
-    /// Completes a timestamp search. Records that the client may not read yet do not count.
+    /// Completes a timestamp search.
     pub(super) fn on_searched(
         &mut self,
         cx: &mut Context<'_>,
@@ -252,16 +252,7 @@ impl Operations {
     ) {
         // The log also searches for its own retention.
         let Some((slot, query)) = self.searches.remove(&search) else { return };
-        let end = log.readable_end(query.read_committed);
-        let result = result.and_then(|found| match found.filter(|found| found.offset < end) {
-            Some(FoundTimestamp { offset, timestamp, leader_epoch }) => {
-                Ok(FoundOffset { offset, timestamp, leader_epoch })
-            }
-            None if !query.is_follower && partition.is_high_watermark_stale(log) => {
-                Err(ErrorCode::OFFSET_NOT_AVAILABLE)
-            }
-            None => Ok(FoundOffset::NONE),
-        });
+        let result = result.and_then(|found| search_result(log, partition, query, found));
         self.purgatory.complete(cx, slot, result.map(OperationOutput::ListOffset));
     }
 
@@ -331,6 +322,11 @@ impl Operations {
             EARLIEST_LOCAL => with_epoch(Some(log.local_log_start_offset())),
             LATEST_TIERED => with_epoch(log.latest_tiered_offset()),
             EARLIEST_PENDING_UPLOAD => with_epoch(earliest_pending_upload(log)),
+            0.. if !log.is_remote(log.log_start_offset())
+                && let Some(found) = log.known_timestamp(query.timestamp) =>
+            {
+                return search_result(log, partition, query, found).map(Some);
+            }
             MAX_TIMESTAMP | 0.. => {
                 self.queued_searches.entry(token).or_default().push_back((slot, query));
                 self.start_queued_searches(cx, logs, token);
@@ -339,6 +335,24 @@ impl Operations {
             _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
         };
         Ok(Some(FoundOffset { offset, timestamp: -1, leader_epoch }))
+    }
+}
+
+/// Records that the client may not read yet do not count.
+fn search_result(
+    log: &ManagedLog,
+    partition: &Partition,
+    query: ListOffset,
+    found: Option<FoundTimestamp>,
+) -> Result<FoundOffset, ErrorCode> {
+    match found.filter(|found| found.offset < log.readable_end(query.read_committed)) {
+        Some(FoundTimestamp { offset, timestamp, leader_epoch }) => {
+            Ok(FoundOffset { offset, timestamp, leader_epoch })
+        }
+        None if !query.is_follower && partition.is_high_watermark_stale(log) => {
+            Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+        }
+        None => Ok(FoundOffset::NONE),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::lifecycle::LogState;
 use crate::producers::{EarlierBatch, ProducerError, ProducerState};
 use crate::reader::{Read, ReadPlan, ReadRequest, Reader};
 use crate::searcher::{LookupPin, ReadError};
-use crate::step::{LogEffects, LogEvent, Ticket};
+use crate::step::{FoundTimestamp, LogEffects, LogEvent, Ticket};
 
 /// A `read_committed` read covers at most one abort marker per this many bytes. An aborted
 /// transaction takes more than that in the log, unless it was compacted.
@@ -177,11 +177,18 @@ impl Log {
         self.search_timestamp(None, out)
     }
 
+    /// The result of [`Log::find_timestamp`], if it needs no read.
+    pub fn known_timestamp(&self, timestamp: i64) -> Option<Option<FoundTimestamp>> {
+        self.may_search().then(|| self.searcher.known_timestamp(&self.segments, timestamp))?
+    }
+
     fn search_timestamp(&mut self, timestamp: Option<i64>, out: &mut LogEffects) -> Option<Ticket> {
+        self.may_search().then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
+    }
+
+    fn may_search(&self) -> bool {
         let start = self.first_intact_for(self.log_start_offset()).unwrap_or_default();
-        let may_search =
-            self.lifecycle.may_open_files() && self.integrity.missing().all(|base| base < start);
-        may_search.then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
+        self.lifecycle.may_open_files() && self.integrity.missing().all(|base| base < start)
     }
 
     /// A missing file is damage, or fails a log that nothing repairs.

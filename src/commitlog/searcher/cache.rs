@@ -1,4 +1,4 @@
-//! The results of offset searches, so that a retried or sequential read needs no lookup.
+//! The results of searches, so that a retried or sequential read needs no lookup.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -8,6 +8,7 @@ use base::{Map, Offset};
 
 use super::{FoundBatch, ReadError};
 use crate::index::{OFFSET_ENTRY_BYTES, OffsetEntry};
+use crate::step::FoundTimestamp;
 
 /// While a request holds this, the results of other lookups do not displace the one that it needs.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +28,17 @@ pub(super) struct PositionCache {
     block_segment: Offset,
     /// The number of its first entry in the file.
     block_start: u32,
+    record: Option<Box<FoundRecord>>,
+}
+
+/// What the last search by timestamp has found.
+#[derive(Debug)]
+struct FoundRecord {
+    found: FoundTimestamp,
+    /// It is the result for all timestamps from this one up to its own.
+    lowest: i64,
+    /// That holds for this local log start offset.
+    log_start: Offset,
 }
 
 #[derive(Debug)]
@@ -54,6 +66,7 @@ impl PositionCache {
             block: Vec::new(),
             block_segment: Offset(0),
             block_start: 0,
+            record: None,
         }
     }
 
@@ -67,6 +80,7 @@ impl PositionCache {
         self.results.retain(|offset, entry| {
             *offset >= offsets.end || entry.result.is_ok_and(|found| found.segment < offsets.start)
         });
+        self.record = None;
         if offsets.contains(&self.block_segment) {
             self.drop_index_block();
         }
@@ -110,6 +124,18 @@ impl PositionCache {
         let pin = pin.or_else(|| self.results.remove(&offset)?.pin);
         self.added += 1;
         self.results.insert(offset, Entry { result, pin, used_at: Cell::new(self.added) });
+    }
+
+    /// A search for `wanted` has `found` a record. The log's first one answers earlier times too.
+    pub(super) fn set_record(&mut self, wanted: i64, found: FoundTimestamp, log_start: Offset) {
+        let lowest = if found.offset == log_start { i64::MIN } else { wanted };
+        self.record = Some(Box::new(FoundRecord { found, lowest, log_start }));
+    }
+
+    /// The first record at or after `timestamp`, if the last search has shown it.
+    pub(super) fn record_at(&self, timestamp: i64, log_start: Offset) -> Option<FoundTimestamp> {
+        let record = self.record.as_ref().filter(|it| it.log_start == log_start)?;
+        (record.lowest..=record.found.timestamp).contains(&timestamp).then_some(record.found)
     }
 
     pub(super) fn index_block(&self, segment: Offset) -> &[OffsetEntry] {

@@ -2,6 +2,7 @@
 
 use base::Offset;
 use bytes::Bytes;
+use io_api::Tunable;
 use records::{
     Batch, BatchError, BatchHeader, NO_TIMESTAMP, RecordSearch, SearchStep, StoredBatch,
 };
@@ -13,6 +14,10 @@ use crate::index::{self, TIME_ENTRY_BYTES, TimeEntry};
 use crate::names;
 use crate::segments::Segments;
 use crate::step::FoundTimestamp;
+
+/// The work with which a walk scans an uncompressed batch that it has read anyway. A batch that
+/// needs more joins the queue.
+const ATTEMPT_WORK: Tunable = Tunable::new("first scan", 1, 16 << 10);
 
 #[derive(Debug)]
 pub(super) struct TimestampSearch {
@@ -45,6 +50,15 @@ enum Stage {
     Records(Box<BatchScan>),
 }
 
+/// What a search does next about the choice of its segment.
+enum Choice {
+    /// The largest timestamp of the segment at this index must be read first.
+    Load(usize),
+    /// The segment at this index may have the record with this timestamp, or a later one.
+    Search(usize, i64),
+    NoSegment,
+}
+
 #[derive(Debug)]
 struct BatchScan {
     batch: Batch,
@@ -72,9 +86,31 @@ impl TimestampSearch {
         Self { only_loads: self.only_loads, ..Self::new(self.requested, segment) }
     }
 
-    /// A search starts with a dummy read, so that its result is always an event.
-    pub(super) fn first_read(segments: &Segments) -> Next {
-        Next::Read { file: segments.log_of(&segments[0]), position: 0, length: 1 }
+    /// A search that needs no read starts with a dummy one, so that its result is always an event.
+    pub(super) fn first_read(&mut self, segments: &Segments) -> Next {
+        match self.choose_segment(segments) {
+            read @ Next::Read { .. } => read,
+            _ => {
+                *self = self.restarted_at(segments[0].base);
+                Next::Read { file: segments.log_of(&segments[0]), position: 0, length: 1 }
+            }
+        }
+    }
+
+    /// Starts again from the segment with this base offset.
+    pub(super) fn restart_at(&mut self, segments: &Segments, base: Offset) -> Next {
+        *self = self.restarted_at(base);
+        self.choose_segment(segments)
+    }
+
+    /// Whether every segment is known to have only earlier timestamps.
+    pub(super) fn is_futile(segments: &Segments, timestamp: i64) -> bool {
+        matches!(Self::new(Some(timestamp), segments[0].base).choice(segments), Choice::NoSegment)
+    }
+
+    /// `None` while the largest timestamp is sought and not yet known.
+    pub(super) fn timestamp(&self) -> Option<i64> {
+        self.timestamp
     }
 
     pub(super) fn is_starting(&self) -> bool {
@@ -117,10 +153,15 @@ impl TimestampSearch {
                     timestamp.is_some_and(|wanted| header.max_timestamp >= wanted)
                         && header.last_offset() >= start
                 };
+                let read_from = walk.read_position();
                 match walk.on_read(bytes, matches) {
-                    Walked::Found { position, bytes } => {
-                        self.stage = Stage::Batch { position, length: bytes };
-                        Next::QueueBatch
+                    Walked::Found { position, bytes: length } => {
+                        let within = u64::from(position).checked_sub(read_from);
+                        let rest = within.map(|it| bytes.slice(it as usize..)).unwrap_or_default();
+                        self.try_scan(segments, at, position, &rest).unwrap_or_else(|| {
+                            self.stage = Stage::Batch { position, length };
+                            Next::QueueBatch
+                        })
                     }
                     Walked::Pending => walk.next_read(segments, at).unwrap_or(Next::Corrupt),
                     Walked::End => self.search_next_segment(segments, at),
@@ -170,36 +211,55 @@ impl TimestampSearch {
         }
     }
 
+    /// Scans the batch at `position` at once, if `bytes` start with all of it and that takes little
+    /// work. The least step of a decompression would not.
+    fn try_scan(
+        &mut self,
+        segments: &Segments,
+        at: usize,
+        position: u32,
+        bytes: &Bytes,
+    ) -> Option<Next> {
+        BatchHeader::stored(bytes).filter(|it| !it.is_compressed())?;
+        let StoredBatch { batch, bytes } = StoredBatch::read(bytes).ok()??;
+        let end = position + bytes.len() as u32;
+        self.stage = Stage::Records(Box::new(BatchScan { batch, end, records: None }));
+        let next = self.scan_batch(segments, at, &mut ATTEMPT_WORK.count(segments.tuning()));
+        (!matches!(next, Next::ScanBatch)).then_some(next)
+    }
+
     /// Chooses the segment that holds the record. Unknown largest timestamps are read one by one.
-    fn choose_segment(&mut self, segments: &mut Segments) -> Next {
-        let mut largest_of_all = None;
-        for at in segments.index_from(self.first_segment)..segments.len() {
-            if segments.is_active(at) {
-                let largest = segments.active_index().largest_timestamp();
-                segments.at_mut(at).largest_timestamp.set(largest);
-            } else if segments[at].time_entries == 0 && segments[at].largest_timestamp.is_unknown()
-            {
-                segments.at_mut(at).largest_timestamp.set(NO_TIMESTAMP);
+    fn choose_segment(&mut self, segments: &Segments) -> Next {
+        match self.choice(segments) {
+            Choice::Load(at) => self.read_largest_timestamp(segments, at),
+            Choice::Search(at, timestamp) => {
+                self.timestamp = Some(timestamp);
+                self.search_time_index(segments, at)
             }
-            let Some(largest) = segments[at].largest_timestamp.get() else {
-                return self.read_largest_timestamp(segments, at);
+            Choice::NoSegment => Next::Timestamp(None),
+        }
+    }
+
+    fn choice(&self, segments: &Segments) -> Choice {
+        let (mut choice, mut largest_of_all) = (Choice::NoSegment, NO_TIMESTAMP);
+        for at in segments.index_from(self.first_segment)..segments.len() {
+            let largest = match segments.is_active(at) {
+                true => segments.active_index().largest_timestamp(),
+                false if segments[at].lacks_timestamp() => return Choice::Load(at),
+                false => segments[at].largest_timestamp.get().unwrap_or(NO_TIMESTAMP),
             };
             match self.timestamp {
-                Some(wanted) if largest >= wanted => return self.search_time_index(segments, at),
+                Some(wanted) if largest >= wanted => return Choice::Search(at, wanted),
                 Some(wanted) if largest == NO_TIMESTAMP && may_hide(segments, at, wanted) => {
-                    return self.search_time_index(segments, at);
+                    return Choice::Search(at, wanted);
                 }
-                None if largest > largest_of_all.map_or(NO_TIMESTAMP, |(_, largest)| largest) => {
-                    largest_of_all = Some((at, largest));
+                None if largest > largest_of_all && !self.only_loads => {
+                    (choice, largest_of_all) = (Choice::Search(at, largest), largest);
                 }
                 _ => {}
             }
         }
-        let Some((at, largest)) = largest_of_all.filter(|_| !self.only_loads) else {
-            return Next::Timestamp(None);
-        };
-        self.timestamp = Some(largest);
-        self.search_time_index(segments, at)
+        choice
     }
 
     fn read_largest_timestamp(&mut self, segments: &Segments, at: usize) -> Next {
@@ -217,7 +277,11 @@ impl TimestampSearch {
         {
             return self.search_offset_index(segments, at, floor);
         }
-        if segments[at].time_entries == 0 {
+        let first = match segments.is_active(at) {
+            true => segments.first_timestamp(),
+            false => segments[at].first_timestamp.get(),
+        };
+        if segments[at].time_entries == 0 || first.is_some_and(|it| wanted <= it) {
             return self.search_offset_index(segments, at, 0);
         }
         let search = IndexSearch::times(segments, at, wanted);
@@ -239,7 +303,7 @@ impl TimestampSearch {
         {
             return self.walk_from(segments, at, position);
         }
-        if segments[at].offset_entries == 0 {
+        if segments[at].offset_entries == 0 || key == 0 {
             return self.walk_from(segments, at, 0);
         }
         let search = IndexSearch::offsets(segments, at, key);
@@ -258,8 +322,7 @@ impl TimestampSearch {
     /// The segment reaches the timestamp only below the log start offset.
     fn search_next_segment(&mut self, segments: &Segments, at: usize) -> Next {
         let Some(next) = segments.get(at + 1) else { return Next::Timestamp(None) };
-        *self = self.restarted_at(next.base);
-        Self::first_read(segments)
+        self.restart_at(segments, next.base)
     }
 }
 
