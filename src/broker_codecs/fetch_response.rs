@@ -61,7 +61,7 @@ impl<T: Borrow<Fetched>> FetchResults<T> {
     }
 
     /// Appends the frame to `parts`. Declines, with false, in an old version and if a partition has
-    /// an error or a diverging epoch.
+    /// a diverging epoch, or an error that may need a leader hint.
     pub fn encode(&self, header: (i16, i32), encoder: &mut Encoder, parts: &mut Vec<Part>) -> bool {
         let Self { session_id, read_committed, partitions } = self;
         let Some(record_bytes) = copied_bytes(partitions.iter().map(|(_, it)| it.borrow())) else {
@@ -71,6 +71,12 @@ impl<T: Borrow<Fetched>> FetchResults<T> {
         frame.encode(partitions, encoder, parts, |(key, fetched), encoder| {
             encode_partition(key.partition, fetched.borrow(), *read_committed, encoder);
         })
+    }
+
+    /// Whether [`Self::encode`] accepts these results in this version.
+    pub fn is_direct(&self, version: i16) -> bool {
+        let results = self.partitions.iter().map(|(_, it)| it.borrow());
+        version >= DIRECT_FIRST_VERSION && copied_bytes(results).is_some()
     }
 
     /// Any response, without leader hints, and the records for each of its gaps.
@@ -94,9 +100,12 @@ impl ListedResults {
             (Frame { header, session_id: 0, record_bytes }, self.states.iter());
         frame.encode(&self.listed, encoder, parts, |(key, _), encoder| {
             match states.next().expect("each partition has a state") {
-                ListedState::Idle(offsets) => {
-                    encode_idle(key.partition, *offsets, self.read_committed, encoder)
-                }
+                ListedState::Idle(offsets) => encode_empty(
+                    (key.partition, ErrorCode::NONE),
+                    *offsets,
+                    self.read_committed,
+                    encoder,
+                ),
                 ListedState::Changed(index) => {
                     let fetched =
                         self.changed.get(*index).expect("a changed partition has a result");
@@ -197,14 +206,24 @@ fn split_topic<T>(partitions: Run<'_, T>) -> (Run<'_, T>, Run<'_, T>) {
 fn copied_bytes<'a>(mut results: impl Iterator<Item = &'a Fetched>) -> Option<usize> {
     results.try_fold(0_usize, |sum, it| {
         let bytes = if it.parts.first().is_some_and(Encoder::copies) { it.bytes } else { 0 };
-        (!it.error.is_error() && it.diverging().is_none())
+        (!(it.error.is_error() && may_need_hint(it.error)) && it.diverging().is_none())
             .then(|| sum.saturating_add(bytes as usize))
     })
 }
 
+#[cold]
+fn may_need_hint(error: ErrorCode) -> bool {
+    [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH].contains(&error)
+}
+
 #[inline(always)]
-fn encode_idle(index: i32, offsets: [Offset; 3], read_committed: bool, encoder: &mut Encoder) {
-    let ([Offset(end), Offset(stable), Offset(start)], error) = (offsets, ErrorCode::NONE.0);
+fn encode_empty(
+    (index, ErrorCode(error)): (i32, ErrorCode),
+    offsets: [Offset; 3],
+    read_committed: bool,
+    encoder: &mut Encoder,
+) {
+    let [Offset(end), Offset(stable), Offset(start)] = offsets;
     if encoder.is_flexible {
         // The compact length of something empty is 1, and that of a null array is 0.
         let (aborted, records, tags) = (u8::from(read_committed), 1_u8, 0_u8);
@@ -216,16 +235,15 @@ fn encode_idle(index: i32, offsets: [Offset; 3], read_committed: bool, encoder: 
     }
 }
 
-/// The result has no error.
 #[inline(always)]
 fn encode_partition(index: i32, fetched: &Fetched, read_committed: bool, encoder: &mut Encoder) {
     let offsets = [fetched.high_watermark, fetched.last_stable_offset, fetched.log_start_offset];
-    let ([Offset(end), Offset(stable), Offset(start)], error) = (offsets, ErrorCode::NONE.0);
+    let ([Offset(end), Offset(stable), Offset(start)], error) = (offsets, fetched.error.0);
     if fetched.details.is_some() {
         put!(encoder, index, error, end, stable, start);
         encode_details(fetched, read_committed, encoder);
     } else if fetched.bytes == 0 {
-        return encode_idle(index, offsets, read_committed, encoder);
+        return encode_empty((index, fetched.error), offsets, read_committed, encoder);
     } else if encoder.is_flexible {
         put!(encoder, index, error, end, stable, start, u8::from(read_committed), NodeId::NONE.0);
     } else {

@@ -253,7 +253,10 @@ fn sent_fetch_requests_agree() {
 fn sent_fetch_responses_agree() {
     for_each_case(11, latest::<FetchRequest>(), |values, version, encoder| {
         let (read_committed, mut parts) = (values.0.chance(50), Vec::new());
-        let results = values.results(version, read_committed);
+        let mut results = values.results(version, read_committed);
+        if let Some((_, fetched)) = results.partitions.last_mut().filter(|_| values.0.chance(30)) {
+            *fetched = Fetched::rejected(ErrorCode::OFFSET_OUT_OF_RANGE);
+        }
         assert!(results.encode((version, CORRELATION_ID), encoder, &mut parts));
         let frame =
             encode_response::<FetchRequest>(CORRELATION_ID, version, &with_records(results));
@@ -262,10 +265,11 @@ fn sent_fetch_responses_agree() {
 }
 
 #[test]
-fn fetch_responses_with_errors_or_diverging_epochs_are_declined() {
+fn fetch_responses_with_leader_hints_or_diverging_epochs_are_declined() {
     let diverging = Some((LeaderEpoch(1), Offset(2)));
     for fetched in [
         Fetched::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        Fetched::rejected(ErrorCode::FENCED_LEADER_EPOCH),
         Fetched {
             details: Some(Box::new(FetchedDetails { diverging, ..Default::default() })),
             ..Fetched::empty()

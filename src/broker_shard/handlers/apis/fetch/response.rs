@@ -56,13 +56,20 @@ pub(super) fn send<T: Borrow<Fetched>>(
         let response = FetchResponse { session_id, error_code, ..Default::default() };
         return exchange.respond::<FetchRequest>(&response);
     }
+    let mut failures = 0;
     if !is_replica || exchange.cx.setup.report_interval.is_some() {
         for (topic, partitions) in results.topics() {
-            count(exchange, topic, traffic_of(partitions, is_replica));
+            let traffic = traffic_of(partitions, is_replica);
+            failures += traffic.failed_fetch_requests as usize;
+            count(exchange, topic, traffic);
         }
     }
-    let error_codes = 1 + results.partitions.len();
-    if exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
+    if failures > 0 && results.is_direct(exchange.request().version) {
+        let codes = results.partitions.iter().map(|(_, it)| it.borrow().error);
+        exchange.count_error_codes(&Vec::from_iter(codes.filter(|it| it.is_error())));
+    }
+    let successes = 1 + results.partitions.len() - failures;
+    if exchange.try_respond(successes, |header, it, parts| results.encode(header, it, parts)) {
         return;
     }
     let (mut response, gaps) = results.to_response();
@@ -82,10 +89,13 @@ pub(super) fn send<T: Borrow<Fetched>>(
     }
 }
 
-/// [`send`] for the response of an implicit session, which has no errors.
+/// [`send`] for the response of an implicit session.
 pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
     let error_codes = 1 + results.listed.len();
-    if !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts)) {
+    let has_errors = results.changed.iter().any(|it| it.error.is_error());
+    if has_errors
+        || !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts))
+    {
         return send(exchange, &FetchResults::from(results), false);
     }
     if exchange.cx.setup.report_interval.is_none() && results.changed.is_empty() {
