@@ -39,7 +39,7 @@ pub use partition::*;
 pub use parts::Parts;
 pub use placement::{PartitionKey, Placement, ShardMove};
 pub use quorum::{LogQuery, LogReports, ProducerIdBlock, QuorumReply, QuorumRequest};
-pub use readiness::Readiness;
+pub use readiness::{Readiness, Tally};
 pub use receiver::ReplyReceiver;
 pub use registration::Registration;
 pub use remote_log::TieringNotice;

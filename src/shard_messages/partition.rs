@@ -12,7 +12,7 @@ use io_api::SocketId;
 use protocol::{ErrorCode, Str};
 use telemetry::AppendTimes;
 
-use crate::{PartitionKey, Parts, Readiness};
+use crate::{PartitionKey, Parts, Readiness, Tally};
 
 /// One owner's part of a Produce request.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ impl Appended {
 #[derive(Clone, Debug)]
 pub struct FetchParams {
     /// One entry per partition, in request order.
-    pub partitions: Vec<FetchPartition>,
+    pub partitions: Box<[FetchPartition]>,
     /// How to read.
     pub mode: FetchMode,
     /// Why the owner reads.
@@ -216,21 +216,25 @@ pub struct FetchPartition {
     pub high_watermark: Offset,
 }
 
-/// Parks a fetch in the owner's purgatory. The owner reads again when a partition changes, and
-/// sends one [`PartitionUpdate`] when there is enough data.
-#[derive(Clone, Copy, Debug)]
+/// Parks a fetch in the owner's purgatory. The owner sends one [`PartitionUpdate`] when there is
+/// enough data.
+#[derive(Clone, Debug)]
 pub struct FetchDelay {
     /// The pending request on the home shard.
     pub request: Token,
     /// Its connection. A connection has at most one delayed fetch.
     pub connection: SocketId,
-    /// The request's minimum bytes.
-    pub bytes_min: u32,
-    /// Whether the fetch spans several owners. Each then reports any new data, because only the
-    /// home shard knows the total.
-    pub is_shared: bool,
+    /// Set if it waits for more than one byte.
+    pub tally: Option<Tally>,
     /// The deadline.
     pub until: Instant,
+}
+
+impl FetchDelay {
+    /// The request's minimum bytes.
+    pub fn bytes_min(&self) -> u32 {
+        self.tally.as_ref().map_or(1, Tally::bytes_min)
+    }
 }
 
 /// The data that completes a [`FetchDelay`].

@@ -96,6 +96,11 @@ impl Placement {
         shards.get(usize::try_from(key.partition.0).ok()?)?.owner
     }
 
+    /// The number of replicas on the node.
+    pub fn replicas(&self) -> usize {
+        self.loads.replicas()
+    }
+
     /// Gives an owner to each replica of `topic` on `node`. Existing owners stay.
     ///
     /// # Panics

@@ -37,7 +37,9 @@ pub struct SessionFetch {
     pub cause: ReadCause,
     /// The request's minimum bytes; 0 if it does not wait.
     pub bytes_min: u32,
-    /// Whether the session spans several owners, which then report any new data.
+    /// Set if that is more than one byte.
+    pub tally: Option<crate::Tally>,
+    /// Whether the session spans several owners, so that another one may complete the request.
     pub is_shared: bool,
     /// Whether the request stays open after a response. An owner that has reported records then
     /// sends an empty update when it has more.

@@ -26,6 +26,10 @@ impl ShardLoads {
         Self(vec![Load::default(); usize::from(shards)])
     }
 
+    pub(crate) fn replicas(&self) -> usize {
+        self.0.iter().map(|load| load.replicas).sum()
+    }
+
     pub(crate) fn replace(&mut self, shard: ShardId, old: Load, new: Load) {
         let load = &mut self.0[usize::from(shard.0)];
         load.leaders = load.leaders + new.leaders - old.leaders;

@@ -3,13 +3,16 @@
 use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use io_api::SocketId;
 use shard_messages::{
-    FetchDelay, FetchParams, FetchPartition, PartitionUpdate, ReadCause, Readiness, Request,
+    FetchDelay, FetchParams, FetchPartition, Fetched, PartitionUpdate, ReadCause, Request,
 };
 
+use super::blocker::Blocker;
+use super::byte_count::ByteCount;
 use super::lookups::Lookups;
-use super::read::FetchData;
+use super::partitions::Partitions;
+use super::read::{FetchData, Reader};
 use crate::context::Context;
-use crate::logs::LogTable;
+use crate::logs::{LogSet, LogTable};
 
 /// A connection has at most one. Beyond the limit, a fetch is answered at its deadline.
 const FETCHES_MAX: usize = 1 << 20;
@@ -18,7 +21,8 @@ const FETCHES_MAX: usize = 1 << 20;
 pub(super) struct FetchPurgatory {
     fetches: Slab<DelayedFetch>,
     by_connection: Map<(ShardId, SocketId), Token>,
-    by_log: LogTable<SortedSet<Token>>,
+    /// Each fetch, with the partition's index in it.
+    by_log: LogTable<SortedSet<(Token, u32)>>,
     deadlines: Timers<Token>,
     /// Fetches to read again at the end of the turn.
     woken: Vec<Token>,
@@ -29,10 +33,11 @@ struct DelayedFetch {
     home: ShardId,
     delay: FetchDelay,
     params: FetchParams,
-    logs: Vec<Token>,
+    /// Each with its partition's index.
+    logs: Vec<(Token, u32)>,
     lookups: Lookups,
-    /// The home shard is notified once this much is available.
-    needed: Readiness,
+    /// Set if it waits for more than one byte.
+    count: Option<Box<ByteCount>>,
     is_woken: bool,
     timer: Option<TimerId>,
 }
@@ -50,37 +55,30 @@ impl Default for FetchPurgatory {
 }
 
 impl FetchPurgatory {
-    /// Parks a fetch that has `found` too little in `logs`. Cancel the connection's previous one
-    /// first.
+    /// Parks a fetch that has `found` too little. Cancel the connection's previous one first.
     pub(super) fn park(
         &mut self,
-        home: ShardId,
-        delay: FetchDelay,
+        logs: &LogSet,
+        (home, delay): (ShardId, FetchDelay),
         params: FetchParams,
-        logs: Vec<Token>,
-        found: Readiness,
+        found: &[Fetched],
     ) {
-        let bytes_min = if delay.is_shared { 0 } else { delay.bytes_min };
-        let needed = Readiness::bytes(bytes_min).max(found.one_more());
+        let parts = params.partitions.iter().zip(0..);
+        let logs = parts.filter_map(|(it, index)| Some((logs.find(it.key)?, index))).collect();
+        let count = delay.tally.clone().map(ByteCount::new);
         let (params, lookups) =
             (FetchParams { cause: ReadCause::Reread, ..params }, Lookups::default());
-        let fetch = DelayedFetch {
-            home,
-            delay,
-            params,
-            logs,
-            lookups,
-            needed,
-            is_woken: false,
-            timer: None,
-        };
+        let (is_woken, timer) = (false, None);
+        let mut fetch = DelayedFetch { home, delay, params, logs, lookups, count, is_woken, timer };
+        // The home shard checks the tally when it gets the reply.
+        fetch.tally(found);
         let Ok(token) = self.fetches.insert(fetch) else { return };
         let fetch = self.fetches.get_mut(token).expect("it was just inserted");
-        fetch.timer = Some(self.deadlines.set(delay.until, token));
-        let previous = self.by_connection.insert((home, delay.connection), token);
+        fetch.timer = Some(self.deadlines.set(fetch.delay.until, token));
+        let previous = self.by_connection.insert((home, fetch.delay.connection), token);
         assert!(previous.is_none(), "a connection has two delayed fetches");
-        for log in &fetch.logs {
-            self.by_log.get_or_default(*log).insert(token);
+        for &(log, index) in &fetch.logs {
+            self.by_log.get_or_default(log).insert((token, index));
         }
     }
 
@@ -99,24 +97,22 @@ impl FetchPurgatory {
     }
 
     fn wake_watchers(&mut self, log: Token) {
-        let Some(tokens) = self.by_log.get(log) else { return };
-        self.woken.extend(tokens.iter().filter(|token| mark_woken(&mut self.fetches, **token)));
+        self.wake_if(log, |_| true);
     }
 
-    /// Wakes the fetches of this log that have a partition which `waits`.
+    /// Wakes the fetches whose partition of this log `waits`.
     pub(super) fn wake_if(&mut self, log: Token, waits: impl Fn(&FetchPartition) -> bool) {
-        for &token in self.by_log.get(log).into_iter().flatten() {
-            let has_waited = |it: &DelayedFetch| it.params.partitions.iter().any(&waits);
-            if self.fetches.get(token).is_some_and(has_waited)
-                && mark_woken(&mut self.fetches, token)
-            {
-                self.woken.push(token);
+        for &(token, index) in self.by_log.get(log).into_iter().flatten() {
+            let Some(fetch) = self.fetches.get_mut(token) else { continue };
+            if waits(&fetch.params.partitions[index as usize]) {
+                fetch.count.iter_mut().for_each(|count| count.on_change(index.into()));
+                self.woken.extend(fetch.wake().then_some(token));
             }
         }
     }
 
     pub(super) fn wake(&mut self, fetch: Token) {
-        if mark_woken(&mut self.fetches, fetch) {
+        if self.fetches.get_mut(fetch).is_some_and(DelayedFetch::wake) {
             self.woken.push(fetch);
         }
     }
@@ -125,30 +121,45 @@ impl FetchPurgatory {
         !self.woken.is_empty()
     }
 
-    /// Reads the woken fetches again, and sends those that have enough to their home shards.
+    /// Reads the woken fetches that may have enough, and sends those that do to their home shards.
+    /// `moved` returns a partition of a fetch that is leaving this shard. `defer` gets each fetch
+    /// that must be woken again once a log is ready.
     pub(super) fn complete_woken(
         &mut self,
         cx: &mut Context<'_>,
-        mut read: impl FnMut(
-            &mut Context<'_>,
-            (Token, ShardId),
-            &FetchParams,
-            &mut Lookups,
-        ) -> Option<FetchData>,
+        (reader, logs, partitions): (&mut Reader, &mut LogSet, &Partitions),
+        moved: impl Fn(ShardId, &FetchParams) -> Option<(Token, Blocker)>,
+        mut defer: impl FnMut(&mut Context<'_>, Token, (Token, Blocker)),
     ) {
         let mut by_home: Map<ShardId, Vec<PartitionUpdate>> = Map::default();
         for index in 0..self.woken.len() {
             let token = self.woken[index];
             let Some(fetch) = self.fetches.get_mut(token) else { continue };
             fetch.is_woken = false;
-            cx.mail.charge_work(fetch.home, fetch.logs.len());
-            if let Some(FetchData { partitions, readiness }) =
-                read(cx, (token, fetch.home), &fetch.params, &mut fetch.lookups)
-                && readiness >= fetch.needed
-            {
-                let update = PartitionUpdate { request: fetch.delay.request, partitions };
-                by_home.entry(fetch.home).or_default().push(update);
-                self.remove(token);
+            let DelayedFetch { home, params, count, lookups, .. } = fetch;
+            if let Some(on) = moved(*home, params) {
+                defer(cx, token, on);
+                continue;
+            }
+            let count_one = |index| {
+                let part: &FetchPartition = &params.partitions[index as usize];
+                let log = logs.find(part.key);
+                reader.count(cx, logs, partitions, (&params.mode, part), log)
+            };
+            if count.as_mut().is_some_and(|it| !it.needs_read(count_one)) {
+                continue;
+            }
+            cx.mail.charge_work(*home, params.partitions.len());
+            match reader.read(cx, logs, partitions, params, lookups) {
+                Ok(FetchData { partitions, readiness })
+                    if readiness.reaches(fetch.delay.bytes_min()) || fetch.tally(&partitions) =>
+                {
+                    let update = PartitionUpdate { request: fetch.delay.request, partitions };
+                    by_home.entry(fetch.home).or_default().push(update);
+                    self.remove(token);
+                }
+                Ok(_) => {}
+                Err(on) => defer(cx, token, on),
             }
         }
         self.woken.clear();
@@ -172,68 +183,48 @@ impl FetchPurgatory {
         let Some(fetch) = self.fetches.remove(token) else { return };
         fetch.timer.and_then(|timer| self.deadlines.cancel(timer));
         self.by_connection.remove(&(fetch.home, fetch.delay.connection));
-        for log in fetch.logs {
+        for (log, index) in fetch.logs {
             if let Some(fetches) = self.by_log.get_mut(log) {
-                fetches.remove(&token);
+                fetches.remove(&(token, index));
             }
         }
     }
 }
 
-/// Returns whether the fetch exists and was not woken before.
-fn mark_woken(fetches: &mut Slab<DelayedFetch>, token: Token) -> bool {
-    fetches.get_mut(token).is_some_and(|fetch| !std::mem::replace(&mut fetch.is_woken, true))
+impl DelayedFetch {
+    /// Returns whether it was not woken before.
+    fn wake(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_woken, true)
+    }
+
+    /// See [`ByteCount::on_read`].
+    fn tally(&mut self, found: &[Fetched]) -> bool {
+        let results = (0..).zip(found.iter().map(|it| it.readiness));
+        self.count.as_mut().is_some_and(|count| count.on_read(results))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logs::testing::{ME, TestShard, fetch_params};
-
-    const LOG: Token = Token::from_bits(0);
-
-    /// Parks a fetch that has found 7 bytes. Its deadline is the connection's number.
-    fn park(purgatory: &mut FetchPurgatory, number: u64, bytes_min: u32, is_shared: bool) {
-        let (connection, until) = (SocketId(Token::from_bits(number)), Instant::from_nanos(number));
-        let delay = FetchDelay { request: Token::NONE, connection, bytes_min, is_shared, until };
-        purgatory.park(ME, delay, fetch_params(0), vec![LOG], Readiness::bytes(7));
-    }
-
-    /// Wakes the log twice. Returns the number of reads, and whether the home shard was notified.
-    fn offer(purgatory: &mut FetchPurgatory, bytes: u32) -> (usize, bool) {
-        let (mut shard, mut reads) = (TestShard::new(), 0);
-        purgatory.wake_log(LOG);
-        purgatory.wake_log(LOG);
-        purgatory.complete_woken(&mut shard.cx(), |_, _, _, _| {
-            reads += 1;
-            Some(FetchData { partitions: Vec::new(), readiness: Readiness::bytes(bytes) })
-        });
-        (reads, shard.mail.next_local().is_some())
-    }
-
-    #[test]
-    fn a_fetch_completes_once_with_enough_new_data() {
-        for (bytes_min, is_shared, needed) in
-            [(0, false, 8), (8, false, 8), (100, false, 100), (100, true, 8)]
-        {
-            let mut purgatory = FetchPurgatory::default();
-            park(&mut purgatory, 1, bytes_min, is_shared);
-            assert_eq!(offer(&mut purgatory, needed - 1), (1, false));
-            assert_eq!(offer(&mut purgatory, needed), (1, true));
-            assert_eq!(offer(&mut purgatory, needed), (0, false));
-        }
-    }
+    use crate::logs::testing::{ME, TestLogs, config, fetch_params};
 
     #[test]
     fn cancelled_and_expired_fetches_leave_nothing_behind() {
-        let mut purgatory = FetchPurgatory::default();
-        [20, 30].into_iter().for_each(|number| park(&mut purgatory, number, 1, false));
+        let (mut purgatory, mut test) = (FetchPurgatory::default(), TestLogs::new());
+        let log = test.open(0, config(&[]));
+        for number in [20, 30] {
+            let connection = SocketId(Token::from_bits(number));
+            let (request, until) = (Token::NONE, Instant::from_nanos(number));
+            let delay = FetchDelay { request, connection, tally: None, until };
+            purgatory.park(test.manager.logs(), (ME, delay), fetch_params(1), &[]);
+        }
         purgatory.cancel(ME, SocketId(Token::from_bits(30)));
         purgatory.expire(Instant::from_nanos(19));
         assert_eq!(purgatory.fetches.len(), 1);
         purgatory.expire(Instant::from_nanos(20));
         assert_eq!((purgatory.fetches.len(), purgatory.next_deadline()), (0, None));
         assert!(purgatory.by_connection.is_empty());
-        assert_eq!(purgatory.by_log.get(LOG), Some(&SortedSet::new()));
+        assert_eq!(purgatory.by_log.get(log), Some(&SortedSet::new()));
     }
 }

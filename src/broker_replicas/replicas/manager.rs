@@ -224,15 +224,12 @@ impl ReplicaManager {
         self.storage.flush(cx);
         let logs = self.storage.logs_mut();
         if self.fetches.has_woken() {
-            self.fetches.complete_woken(cx, |cx, (fetch, home), params, lookups| {
-                let moved =
-                    self.diversion.blocks_fetch(home, params.partitions.iter().map(|it| it.key));
-                let read = moved.map_or_else(
-                    || self.reader.read(cx, logs, &self.partitions, params, lookups),
-                    Err,
-                );
-                read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
-            });
+            self.fetches.complete_woken(
+                cx,
+                (&mut self.reader, logs, &self.partitions),
+                |home, it| self.diversion.blocks_fetch(home, it.partitions.iter().map(|it| it.key)),
+                |cx, fetch, on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch)),
+            );
         }
         while let Some(id) = self.subscriptions.next_woken() {
             self.serve_session(cx, id);
@@ -399,7 +396,7 @@ impl ReplicaManager {
             return self.deferred.add(cx, on, Retry::Fetch(from, params, lookups));
         }
         cx.mail.charge_work(from.shard, params.partitions.len());
-        if let Some(delay) = params.delay {
+        if let Some(delay) = &params.delay {
             self.fetches.cancel(from.shard, delay.connection);
         }
         if let Some(follower) = params.mode.follower
@@ -416,11 +413,10 @@ impl ReplicaManager {
             Ok(data) => data,
             Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params, lookups)),
         };
-        cx.reply(from, Reply::Fetch(data.partitions));
-        if let Some(delay) = params.delay.filter(|delay| !data.readiness.reaches(delay.bytes_min)) {
-            let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
-            self.fetches.park(from.shard, delay, params, logs, data.readiness);
+        if let Some(delay) = params.delay.take_if(|it| !data.readiness.reaches(it.bytes_min())) {
+            self.fetches.park(logs, (from.shard, delay), params, &data.partitions);
         }
+        cx.reply(from, Reply::Fetch(data.partitions));
     }
 
     fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {

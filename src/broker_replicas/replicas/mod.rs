@@ -7,6 +7,7 @@ mod acks;
 mod append;
 mod append_backlog;
 mod blocker;
+mod byte_count;
 mod census;
 mod coordinator_feed;
 mod deferred;

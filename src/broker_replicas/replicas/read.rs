@@ -95,6 +95,26 @@ impl Reader {
         Ok(FetchData { partitions: results, readiness })
     }
 
+    /// What one partition counts towards `min_bytes`, or [`Readiness::IMMEDIATE`] if only a read of
+    /// the whole request can tell.
+    #[inline(never)]
+    pub(super) fn count(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &Partitions,
+        (mode, part): (&FetchMode, &FetchPartition),
+        token: Option<Token>,
+    ) -> Readiness {
+        // A failed download is news only to the first read that meets it.
+        if token.is_some_and(|it| logs[it].is_remote(part.offset)) {
+            return Readiness::IMMEDIATE;
+        }
+        let (budget, mut fetched) = (mode.bytes_max, Fetched::empty());
+        self.read_partition(cx, logs, partitions, mode, part, token, budget, &mut fetched)
+            .map_or(Readiness::IMMEDIATE, |()| fetched.readiness)
+    }
+
     /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
     /// left of the byte limit. `token` is the partition's current log, if it has one.
     #[inline(always)]

@@ -17,6 +17,7 @@ use shard_messages::{
 use self::entry::{Entry, Slot, Watcher, Watchers};
 use self::pass::{Pass, Totals};
 use super::blocker::Blocker;
+use super::byte_count::ByteCount;
 use super::lookups::Lookups;
 use super::partitions::Partitions;
 use super::read::Reader;
@@ -58,6 +59,8 @@ struct Subscription {
     /// May also list idle and removed partitions.
     active: Vec<Slot>,
     lookups: Lookups,
+    /// Set if the latest request waits for more than one byte.
+    count: Option<Box<ByteCount>>,
     state: State,
     is_woken: bool,
     /// Whether the latest request stays open after a response.
@@ -75,8 +78,8 @@ struct Subscription {
 enum State {
     /// The reply to a request.
     Requested { by: Requester, bytes_min: u32, is_shared: bool, until: Instant },
-    /// An update once there is this much data.
-    Delayed { needed: Readiness, until: Instant },
+    /// An update once the request may have this much data.
+    Delayed { bytes_min: u32, until: Instant },
     /// An update once any partition needs the next fetch.
     Quiet,
     /// [`Reply::SessionChanged`] at the next change. Only it knows what it has sent since.
@@ -104,7 +107,15 @@ impl Subscriptions {
         fetch: SessionFetch,
     ) -> SubscriptionId {
         let SessionFetch {
-            session, changes, mode, bytes_min, is_shared, stays_open, until, ..
+            session,
+            changes,
+            mode,
+            bytes_min,
+            tally,
+            is_shared,
+            stays_open,
+            until,
+            ..
         } = fetch;
         let id = SubscriptionId { home: by.shard, session };
         let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
@@ -116,6 +127,7 @@ impl Subscriptions {
         // A reread can replace a notification that waits for a log.
         subscription.has_arrival |= fetch.cause == ReadCause::Arrival;
         subscription.stays_open = stays_open;
+        subscription.count = tally.map(ByteCount::new);
         if !subscription.mode.has_same_reader(&mode) {
             subscription.activate_all(partitions);
         }
@@ -153,10 +165,7 @@ impl Subscriptions {
             subscription.active.sort_unstable_by_key(|slot| slot.key);
             subscription.active.dedup_by_key(|slot| slot.key);
         }
-        if subscription.entries.len() < subscription.active.capacity() / 4 {
-            subscription.active.retain(|slot| subscription.entries.contains_key(&slot.key));
-            subscription.active.shrink_to_fit();
-        }
+        subscription.shrink_active();
         id
     }
 
@@ -235,7 +244,7 @@ impl Subscriptions {
                 Some((found, subscription)) if found == watcher.id => subscription,
                 _ => locate(&mut self.all, watcher).expect("a watcher is subscribed"),
             };
-            let Subscription { entries, active, mode, fetched_at, state, is_woken, .. } =
+            let Subscription { entries, active, mode, fetched_at, state, is_woken, count, .. } =
                 subscription;
             let (mut slot, follower) = (watcher.slot(), mode.follower.as_ref());
             let entry = entries.marked_mut(&mut slot).expect("a watcher is subscribed");
@@ -250,6 +259,12 @@ impl Subscriptions {
                     matches!(state, State::Quiet | State::Delayed { .. } | State::Announcing);
                 if needs_read && owes_update && !std::mem::replace(is_woken, true) {
                     self.woken.push(watcher.id);
+                }
+                if let Some(count) = count
+                    && needs_read
+                    && matches!(state, State::Delayed { .. })
+                {
+                    count.on_change(slot.key);
                 }
                 if !entry.on_growth(needs_read) || (change == Change::Any && needs_read) {
                     entry.on_unwatched();
@@ -403,13 +418,16 @@ impl Subscriptions {
             State::Delayed { until, .. } if until < cx.now.mono => return,
             _ => {}
         }
-        cx.mail.charge_work(id.home, subscription.active.len());
         if cfg!(debug_assertions) {
             self.unchecked_passes =
                 (self.unchecked_passes + 1) % PASSES_PER_CHECK.get(cx.setup.tuning);
         }
         let (watchers, is_checked) = (&mut self.watchers, self.unchecked_passes == 0);
         let mut pass = Pass { id, reader, logs, partitions, watchers, is_checked };
+        if subscription.count.is_some() && !pass.is_needed(cx, subscription) {
+            return;
+        }
+        cx.mail.charge_work(id.home, subscription.active.len());
         let mut results = cx.mail.spares.session_results.take_for(subscription.active.len());
         let Totals { readiness, is_quiet, blocker } = pass.run(cx, subscription, &mut results);
         if let Some(on) = blocker {
@@ -467,6 +485,7 @@ impl Subscription {
             entries: RecentMap::default(),
             active: Vec::new(),
             lookups: Lookups::default(),
+            count: None,
             state: State::Reported,
             is_woken: false,
             stays_open: false,
@@ -505,6 +524,15 @@ impl Subscription {
         Some(entry)
     }
 
+    /// Frees the room that removed partitions have left in the list.
+    #[inline(always)]
+    fn shrink_active(&mut self) {
+        if self.entries.len() < self.active.capacity() / 4 {
+            self.active.retain(|slot| self.entries.contains_key(&slot.key));
+            self.active.shrink_to_fit();
+        }
+    }
+
     #[inline(never)]
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
@@ -523,20 +551,25 @@ impl Subscription {
         let reported =
             if self.stays_open || report.is_complete { State::Announcing } else { State::Reported };
         let spares = &mut cx.mail.spares.session_results;
-        match self.state {
-            State::Requested { by, bytes_min, is_shared, until, .. } => {
+        let state = self.state;
+        match state {
+            State::Requested { by, bytes_min, until, .. } => {
                 self.state = if report.is_quiet {
                     State::Quiet
                 } else if !found.reaches(bytes_min) {
-                    let needed =
-                        if is_shared { found.one_more() } else { Readiness::bytes(bytes_min) };
-                    State::Delayed { needed, until }
+                    // The home shard checks the tally when it gets the reply.
+                    self.tally(&report);
+                    State::Delayed { bytes_min, until }
                 } else {
                     reported
                 };
                 cx.reply(by, Reply::Session(Some(report)));
             }
-            State::Delayed { needed, .. } if found < needed => spares.recycle(report.partitions),
+            State::Delayed { bytes_min, .. }
+                if !found.reaches(bytes_min) && !self.tally(&report) =>
+            {
+                spares.recycle(report.partitions)
+            }
             State::Quiet if report.is_quiet => spares.recycle(report.partitions),
             _ => {
                 self.state = reported;
@@ -547,6 +580,13 @@ impl Subscription {
                 cx.reply(Requester { shard: home, id: Token::NONE }, update);
             }
         }
+    }
+
+    /// See [`ByteCount::on_read`].
+    #[inline(never)]
+    fn tally(&mut self, report: &SessionReport) -> bool {
+        let results = report.partitions.iter().map(|(slot, it)| (slot.id, it.readiness));
+        self.count.as_mut().is_some_and(|count| count.on_read(results))
     }
 
     fn announce_change(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {

@@ -441,6 +441,7 @@ impl Handlers {
     /// There is a newer metadata image.
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
         if let Some(view) = cx.view {
+            self.caches.sessions.set_replicas(view.placement.replicas());
             self.requests.server_mut().set_authorizer(&view.authorizer);
             self.requests.server_mut().set_brokers(&view.image);
             self.requests.server_mut().update_quotas(cx.now.mono, view.image.quotas());

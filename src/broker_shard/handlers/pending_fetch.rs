@@ -3,7 +3,7 @@
 
 use base::{Duration, Instant, ShardId};
 use broker_codecs::ListedResults;
-use shard_messages::{FetchMode, Fetched, ReadCause, SessionSlot};
+use shard_messages::{FetchMode, Fetched, ReadCause, SessionSlot, Tally};
 
 /// A Fetch within a session.
 #[derive(Debug, Default)]
@@ -11,6 +11,7 @@ pub(super) struct IncrementalFetch {
     pub(super) session: i32,
     pub(super) mode: FetchMode,
     pub(super) wait: Wait,
+    pub(super) tally: Option<Tally>,
     /// The cause for an owner to which a partition has moved. Until the first response of a stream,
     /// no owner may have seen the follower's position in it.
     pub(super) cause: ReadCause,

@@ -36,3 +36,4 @@ mod toy;
 mod transactions;
 mod turns;
 mod weak_writes;
+mod wide_fetches;

@@ -7,7 +7,7 @@ use base::Token;
 use shard_messages::{FetchMode, FetchPartition, Fetched, Readiness, SessionSlot};
 
 use super::entry::{Slot, Watcher, Watchers};
-use super::{Subscription, SubscriptionId};
+use super::{State, Subscription, SubscriptionId};
 use crate::context::Context;
 use crate::logs::LogSet;
 use crate::replicas::blocker::Blocker;
@@ -37,6 +37,22 @@ pub(super) struct Totals {
 type Results = Vec<(SessionSlot, Fetched)>;
 
 impl Pass<'_> {
+    /// Counts the changed partitions of a request that waits for `min_bytes`. Returns whether the
+    /// subscription must be read.
+    #[inline(never)]
+    pub(super) fn is_needed(&mut self, cx: &mut Context<'_>, it: &mut Subscription) -> bool {
+        let Subscription { index, mode, entries, count, state, .. } = it;
+        let (Some(count), State::Delayed { .. }) = (count, state) else { return true };
+        count.needs_read(|id| {
+            let mut slot = entries.bookmark(id);
+            let entry = entries.marked_mut(&mut slot).expect("only a request removes a partition");
+            let token = entry.log(self.logs);
+            entry.watch(self.watchers, || Watcher::new(self.id, *index, slot), token);
+            let part = &entry.partition().part;
+            self.reader.count(cx, self.logs, self.partitions, (mode, part), token)
+        })
+    }
+
     /// Fills `results`, and removes the idle partitions from the list of active ones.
     #[inline(always)]
     pub(super) fn run(

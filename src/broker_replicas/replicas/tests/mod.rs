@@ -2,6 +2,7 @@
 
 mod delegation;
 mod flushes;
+mod min_bytes;
 mod remote;
 mod sessions;
 mod shard_moves;

@@ -14,7 +14,7 @@ use crate::replicas::testing::TieredShard;
 fn fetch(partitions: i32) -> FetchParams {
     let (request, until) = (Token::NONE, Instant::FAR_FUTURE);
     let connection = SocketId(request);
-    let delay = Some(FetchDelay { request, connection, bytes_min: 1, is_shared: false, until });
+    let delay = Some(FetchDelay { request, connection, tally: None, until });
     let mut params = FetchParams { delay, ..fetch_params(partitions) };
     params.mode.read_committed = true;
     params
@@ -29,6 +29,7 @@ fn in_session(FetchParams { partitions, mode, .. }: FetchParams) -> Request {
         mode,
         cause: ReadCause::Arrival,
         bytes_min: 1,
+        tally: None,
         is_shared: false,
         stays_open: false,
         until: Instant::FAR_FUTURE,

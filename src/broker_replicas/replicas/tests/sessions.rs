@@ -62,6 +62,7 @@ impl Fixture {
             mode: FetchMode { follower: Some(follower), ..params.mode },
             cause: ReadCause::Arrival,
             bytes_min: 1,
+            tally: None,
             is_shared: false,
             stays_open: false,
             until: Instant::FAR_FUTURE,

@@ -252,8 +252,7 @@ fn a_marker_is_acknowledged_and_wakes_consumers_once_it_is_replicated() {
     let mut test = Fixture::in_transaction(0);
     test.set_leader(&[1, 2], 1, 1);
     let (connection, until) = (SocketId(Token::NONE), Instant::FAR_FUTURE);
-    let delay =
-        FetchDelay { request: Token::NONE, connection, bytes_min: 1, is_shared: false, until };
+    let delay = FetchDelay { request: Token::NONE, connection, tally: None, until };
     assert_eq!(test.read_committed(Some(delay)).bytes, 0);
     test.start_marker(abort(2, 1));
     test.run();

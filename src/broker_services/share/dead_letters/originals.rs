@@ -199,7 +199,7 @@ impl Originals {
             source: FetchSource::AnyReplica,
         };
         let params = FetchParams {
-            partitions: vec![partition],
+            partitions: [partition].into(),
             mode,
             cause: ReadCause::Arrival,
             delay: None,

@@ -15,7 +15,7 @@ use broker_replicas::fetch_cache::{FetchCache, Place, Priority};
 use io_api::SocketId;
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
-use shard_messages::{Request, SentOffsets};
+use shard_messages::Request;
 use telemetry::FollowerConnection;
 
 use self::implicit::ImplicitSessions;
@@ -26,6 +26,9 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// The id of "no session".
 pub(crate) const NO_SESSION: i32 = 0;
+/// How many more partitions than the node a session may have. Each request visits all that have no
+/// route in one step, however small it is.
+const EXCESS_PARTITIONS_MAX: usize = 16_384;
 
 #[derive(Debug)]
 struct Cached {
@@ -88,6 +91,8 @@ pub(crate) struct Sessions {
     cache: FetchCache,
     shard: ShardId,
     sessions: RecentMap<i32, Cached>,
+    /// The limit on the weight of one session.
+    weight_max: usize,
     pub(crate) implicit: ImplicitSessions,
     closed: Vec<Closed>,
     /// The session that each connection of a follower has created last.
@@ -107,11 +112,17 @@ impl Sessions {
             cache,
             shard,
             sessions: RecentMap::default(),
+            weight_max: usize::MAX,
             implicit: ImplicitSessions::new(implicit),
             closed: Vec::new(),
             followers: Map::default(),
             random,
         }
+    }
+
+    /// The node has this many replicas.
+    pub(crate) fn set_replicas(&mut self, replicas: usize) {
+        self.weight_max = replicas + EXCESS_PARTITIONS_MAX;
     }
 
     /// Validates a request's session and applies its `changed` and `forgotten` partitions.
@@ -139,6 +150,10 @@ impl Sessions {
         if cached.by_id != by_id {
             return Err(SessionError::TopicIdMismatch);
         }
+        if changed.len() > self.weight_max {
+            self.close(id);
+            return Err(SessionError::NotFound);
+        }
         let weight_before = cached.session.weight();
         changed.iter().for_each(|(key, position)| cached.session.update(key, *position, None));
         forgotten.iter().for_each(|key| cached.session.forget(key));
@@ -149,7 +164,7 @@ impl Sessions {
             self.close(id);
             return Ok(FetchContext::Sessionless);
         }
-        if weight != weight_before && !cached.place.resize(weight) {
+        if weight != weight_before && (weight > self.weight_max || !cached.place.resize(weight)) {
             // Its client sends a full request, which may evict others.
             self.close(id);
             return Err(SessionError::NotFound);
@@ -291,23 +306,23 @@ impl Sessions {
         }
     }
 
-    /// Creates a session from a full request. Returns [`NO_SESSION`] if the cache is full.
-    pub(crate) fn create(
+    /// Creates a session with room for the partitions of a full request, which the caller adds.
+    /// Returns [`NO_SESSION`] if it is too large or the cache is full.
+    pub(crate) fn create<'a>(
         &mut self,
         by_id: bool,
         priority: Priority,
-        partitions: Vec<(FetchKey, FetchPosition, Option<SentOffsets>)>,
+        keys: impl ExactSizeIterator<Item = &'a FetchKey>,
         now: Instant,
     ) -> i32 {
-        let weight = partitions.iter().map(|(key, ..)| session::weight_of(key)).sum();
-        let place = (weight > 0).then(|| self.find_place(now, priority, weight));
+        let count = keys.len();
+        let weight =
+            if count > self.weight_max { count } else { keys.map(session::weight_of).sum() };
+        let fits = (1..=self.weight_max).contains(&weight);
+        let place = fits.then(|| self.find_place(now, priority, weight));
         let Some(place) = place.flatten() else { return NO_SESSION };
-        let id = place.id();
-        let (mut session, next_epoch) =
-            (Session::with_capacity(partitions.len()), following(INITIAL_EPOCH));
-        for (key, position, sent) in partitions {
-            session.update(&key, position, sent);
-        }
+        let (id, session) = (place.id(), Session::with_capacity(count));
+        let next_epoch = following(INITIAL_EPOCH);
         self.sessions.insert(id, Cached { next_epoch, by_id, is_bound: false, place, session });
         id
     }
@@ -365,10 +380,25 @@ mod tests {
     use base::Offset;
     use broker_codecs::TopicKey;
     use broker_replicas::fetch_cache::{EVICTION_TIME, PARTITIONS_PER_SHARD_MIN as PARTITIONS_MIN};
-    use shard_messages::{Fetched, SessionSlot};
+    use shard_messages::{Fetched, SentOffsets, SessionSlot};
 
     use super::Priority::{Broker, Consumer, Follower};
     use super::*;
+
+    impl Sessions {
+        fn create_with(
+            &mut self,
+            priority: Priority,
+            partitions: Vec<(FetchKey, FetchPosition, Option<SentOffsets>)>,
+            now: Instant,
+        ) -> i32 {
+            let id = self.create(false, priority, partitions.iter().map(|it| &it.0), now);
+            if let Some(session) = self.get(id) {
+                partitions.iter().for_each(|(key, at, sent)| session.update(key, *at, *sent));
+            }
+            id
+        }
+    }
 
     fn key(partition: i32) -> FetchKey {
         FetchKey { topic: TopicKey::Name("t".into()), partition }
@@ -408,7 +438,7 @@ mod tests {
     fn with_session(limit: usize) -> (Sessions, i32) {
         let mut sessions = with_slots(limit);
         let both = vec![(key(0), position(0), sent(5)), (key(1), position(0), sent(5))];
-        let id = sessions.create(false, Consumer, both, Instant::ZERO);
+        let id = sessions.create_with(Consumer, both, Instant::ZERO);
         (sessions, id)
     }
 
@@ -498,9 +528,9 @@ mod tests {
     fn a_full_cache_gives_way_only_when_somebody_is_idle() {
         let (mut sessions, _) = with_session(1);
         let one = || vec![(key(0), position(0), sent(0))];
-        assert_eq!(sessions.create(false, Consumer, one(), Instant::ZERO), NO_SESSION);
+        assert_eq!(sessions.create_with(Consumer, one(), Instant::ZERO), NO_SESSION);
         assert_ne!(
-            sessions.create(false, Consumer, one(), Instant::ZERO + EVICTION_TIME),
+            sessions.create_with(Consumer, one(), Instant::ZERO + EVICTION_TIME),
             NO_SESSION
         );
         assert_eq!(sessions.len(), 1);
@@ -514,8 +544,7 @@ mod tests {
         {
             let mut sessions = with_slots(1);
             let position = FetchPosition { high_watermark, log_start_offset, ..position(5) };
-            let id =
-                sessions.create(false, Consumer, vec![(key(0), position, sent)], Instant::ZERO);
+            let id = sessions.create_with(Consumer, vec![(key(0), position, sent)], Instant::ZERO);
             assert_eq!(
                 sessions
                     .get(id)
@@ -530,7 +559,7 @@ mod tests {
 
     fn create(sessions: &mut Sessions, priority: Priority, partitions: usize) -> i32 {
         let partitions = (0..).take(partitions).map(|index| (key(index), position(0), None));
-        sessions.create(false, priority, partitions.collect(), Instant::ZERO)
+        sessions.create_with(priority, partitions.collect(), Instant::ZERO)
     }
 
     #[test]

@@ -127,7 +127,7 @@ impl Session {
 
     /// Adds a partition, for which a response has had the offsets `sent`, or changes its position.
     #[inline(always)]
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         key: &FetchKey,
         position: FetchPosition,

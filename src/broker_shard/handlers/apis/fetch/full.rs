@@ -1,11 +1,13 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
+use std::vec::IntoIter;
+
 use base::{PartitionIndex, ShardId};
 use broker_codecs::{FetchKey, FetchPosition, FetchResults, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
-use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched, ReadCause, Readiness};
+use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched, ReadCause, Readiness, Tally};
 
 use super::caller::is_plausible;
 use super::response::{self, apply_max_bytes};
@@ -16,6 +18,9 @@ use crate::handlers::pending_fetch::Wait;
 use crate::handlers::routes::TopicRoute;
 use crate::handlers::stages::next_stage;
 
+/// The partitions that one turn routes, or adds to the response and its session.
+const PARTITIONS_PER_SLICE: usize = 4096;
+
 /// One partition of the request, and where it is.
 #[derive(Debug)]
 struct Entry {
@@ -23,12 +28,6 @@ struct Entry {
     position: FetchPosition,
     route: Route,
     fetched: Option<Fetched>,
-}
-
-impl Entry {
-    fn owner(&self) -> Option<ShardId> {
-        self.route.as_ref().ok().map(|(_, owner)| *owner)
-    }
 }
 
 #[derive(Debug)]
@@ -39,6 +38,7 @@ struct FullFetch {
     by_owner: Vec<(ShardId, usize)>,
     mode: FetchMode,
     wait: Wait,
+    tally: Option<Tally>,
     /// The cause for an owner that has not seen the request.
     cause: ReadCause,
     /// Whether a partition has changed its owner. Updates may then list other partitions.
@@ -53,43 +53,24 @@ struct FullFetch {
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
     context: FetchContext,
-    partitions: &[(FetchKey, FetchPosition)],
+    partitions: Vec<(FetchKey, FetchPosition)>,
     mode: FetchMode,
     wait: Wait,
     cause: ReadCause,
 ) {
-    let mut entries = Vec::with_capacity(partitions.len());
-    for run in partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
-        let topic = find_topic(exchange, &mode, &run[0].0.topic);
-        let routes = exchange.caches.routes.get_mut();
-        for (key, position) in run.iter().cloned() {
-            let mut route =
-                topic.and_then(|it| routes.locate(&exchange.cx, it, PartitionIndex(key.partition)));
-            if route.is_err() && mode.follower.is_some() {
-                // The cached routes omit a removed leader that still drains.
-                route = locate_as(&exchange.cx, None, &mode, &key);
-            }
-            let fetched = route.err().map(Fetched::rejected);
-            entries.push(Entry { key, position, route, fetched });
-        }
-    }
-    if mode.is_consumer() {
-        exchange
-            .count_poll(|_| entries.iter().filter_map(|it| Some(it.route.ok()?.0.topic)).collect());
-    }
-    let (awaited, updated) = (Vec::new(), Vec::new());
     let fetch = FullFetch {
         context,
-        by_owner: group_by_owner(&entries),
-        entries,
+        entries: Vec::with_capacity(partitions.len()),
+        by_owner: Vec::with_capacity(partitions.len()),
         mode,
         wait,
+        tally: Tally::for_minimum(wait.bytes_min),
         cause,
         is_rerouted: false,
-        awaited,
-        updated,
+        awaited: Vec::new(),
+        updated: Vec::new(),
     };
-    Box::new(fetch).send(exchange, cause, |_| true);
+    Box::new(fetch).route(exchange, partitions);
 }
 
 /// Authorizes a consumer first, as [`locate`] does.
@@ -105,14 +86,6 @@ fn find_topic(
         TopicKey::Name(name) => routes.by_name(cx, name),
         TopicKey::Id(id) => routes.by_id(cx, *id),
     }
-}
-
-fn group_by_owner(entries: &[Entry]) -> Vec<(ShardId, usize)> {
-    let mut by_owner = Vec::with_capacity(entries.len());
-    by_owner
-        .extend(entries.iter().enumerate().filter_map(|(index, it)| Some((it.owner()?, index))));
-    by_owner.sort_by_key(|(owner, _)| *owner);
-    by_owner
 }
 
 impl Continuation for FullFetch {
@@ -157,6 +130,45 @@ impl Continuation for FullFetch {
 }
 
 impl FullFetch {
+    /// Routes the next slice of the request's partitions, and asks the owners after the last.
+    fn route(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        partitions: Vec<(FetchKey, FetchPosition)>,
+    ) {
+        let end = partitions.len().min(self.entries.len() + PARTITIONS_PER_SLICE);
+        let slice = &partitions[self.entries.len()..end];
+        for run in slice.chunk_by(|(left, _), (right, _)| left.topic == right.topic) {
+            let topic = find_topic(exchange, &self.mode, &run[0].0.topic);
+            let routes = exchange.caches.routes.get_mut();
+            for (key, position) in run.iter().cloned() {
+                let index = PartitionIndex(key.partition);
+                let mut route = topic.and_then(|it| routes.locate(&exchange.cx, it, index));
+                if route.is_err() && self.mode.follower.is_some() {
+                    // The cached routes omit a removed leader that still drains.
+                    route = locate_as(&exchange.cx, None, &self.mode, &key);
+                }
+                if let Ok((_, owner)) = route {
+                    self.by_owner.push((owner, self.entries.len()));
+                }
+                let fetched = route.err().map(Fetched::rejected);
+                self.entries.push(Entry { key, position, route, fetched });
+            }
+        }
+        if end < partitions.len() {
+            return next_stage(exchange, partitions.len(), |it| self.route(it, partitions));
+        }
+        exchange.caches.spare_fetches.positions.recycle(partitions);
+        if self.mode.is_consumer() {
+            let routes = self.by_owner.iter().map(|(_, index)| self.entries[*index].route);
+            exchange.count_poll(|_| routes.filter_map(|it| Some(it.ok()?.0.topic)).collect());
+        }
+        self.by_owner.sort_by_key(|(owner, _)| *owner);
+        exchange.cx.mail.charge_work(exchange.cx.setup.shard, end);
+        let cause = self.cause;
+        self.send(exchange, cause, |_| true);
+    }
+
     /// Sends each selected owner its partitions.
     fn send(
         mut self: Box<Self>,
@@ -164,26 +176,24 @@ impl FullFetch {
         cause: ReadCause,
         is_selected: impl Fn(ShardId) -> bool,
     ) {
-        let owner = |part: Option<&(ShardId, usize)>| part.map(|(owner, _)| *owner);
-        let is_shared = owner(self.by_owner.first()) != owner(self.by_owner.last());
         let Wait { bytes_min, until } = self.wait;
         let connection = (bytes_min > 0).then(|| exchange.request().socket);
         let delay = connection.map(|connection| FetchDelay {
             request: exchange.id(),
             connection,
-            bytes_min,
-            is_shared,
+            tally: self.tally.clone(),
             until,
         });
         self.updated.retain(|owner| !is_selected(*owner));
         for run in self.by_owner.chunk_by(|left, right| left.0 == right.0) {
             let Some(owner) = Some(run[0].0).filter(|it| is_selected(*it)) else { continue };
-            let partitions = Vec::from_iter(run.iter().map(|(_, index)| {
+            let partitions = Box::from_iter(run.iter().map(|(_, index)| {
                 let Entry { position, route, .. } = &self.entries[*index];
                 position.of(route.expect("it has an owner").0)
             }));
             self.awaited.push(owner);
-            let params = FetchParams { partitions, mode: self.mode.clone(), cause, delay };
+            let (mode, delay) = (self.mode.clone(), delay.clone());
+            let params = FetchParams { partitions, mode, cause, delay };
             exchange.send::<Self>(owner, params);
         }
         if self.awaited.is_empty() {
@@ -204,9 +214,12 @@ impl FullFetch {
         if !self.awaited.is_empty() {
             return exchange.wait(self);
         }
-        let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
-        let mut readiness = Readiness::NONE;
-        fetched.for_each(|it| readiness += it.readiness);
+        let mut readiness = Readiness::IMMEDIATE;
+        if self.by_owner.len() == self.entries.len() {
+            readiness = Readiness::NONE;
+            let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
+            fetched.for_each(|it| readiness += it.readiness);
+        }
         if readiness == Readiness::IMMEDIATE
             && let owners @ [_, ..] = &self.follow_moves(exchange)[..]
         {
@@ -218,6 +231,9 @@ impl FullFetch {
             return self.finish(exchange);
         }
         exchange.ensure_timer(self.wait.until);
+        if self.tally.as_mut().is_some_and(Tally::restart_if_reached) {
+            return self.send(exchange, ReadCause::Reread, |_| true);
+        }
         if self.updated.is_empty() {
             return exchange.wait(self);
         }
@@ -229,7 +245,8 @@ impl FullFetch {
     #[cold]
     fn follow_moves(&mut self, exchange: &Exchange<'_>) -> Vec<ShardId> {
         let mut owners = Vec::new();
-        for entry in self.entries.iter_mut().filter(|entry| entry.route.is_ok()) {
+        for (known_owner, index) in &mut self.by_owner {
+            let entry = &mut self.entries[*index];
             if entry
                 .fetched
                 .as_ref()
@@ -237,18 +254,18 @@ impl FullFetch {
                 && let route @ Ok((_, owner)) = locate(exchange, &self.mode, &entry.key)
                 && route != entry.route
             {
-                entry.route = route;
+                (entry.route, *known_owner) = (route, owner);
                 owners.push(owner);
                 (self.is_rerouted, self.wait.bytes_min) = (true, 0);
             }
         }
         if !owners.is_empty() {
-            self.by_owner = group_by_owner(&self.entries);
+            self.by_owner.sort();
         }
         owners
     }
 
-    fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+    fn finish(mut self, exchange: &mut Exchange<'_>) {
         if self.mode.is_consumer() && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
         }
@@ -263,37 +280,24 @@ impl FullFetch {
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max, exchange.cached_bytes_max(&self.mode));
-        let (session, partitions) = (self.create_session(exchange), self.entries.len());
-        next_stage(exchange, partitions, move |it| self.respond(it, session));
-    }
-
-    fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
-        let (partitions, is_replica) = (self.entries.len(), self.mode.follower.is_some());
-        let mut results = FetchResults {
-            session_id: session,
-            read_committed: self.mode.read_committed,
-            partitions: exchange.caches.spare_fetches.results.take_for(partitions),
-        };
-        for entry in self.entries {
-            results.partitions.push((entry.key, entry.fetched.expect("every owner has replied")));
-        }
-        next_stage(exchange, partitions, move |exchange| {
-            response::send(exchange, &results, is_replica);
-            exchange.caches.spare_fetches.results.recycle(results.partitions);
+        let (session_id, count) = (self.create_session(exchange), self.entries.len());
+        let partitions = exchange.caches.spare_fetches.results.take_for(count);
+        let Self { entries, mode: FetchMode { read_committed, follower, .. }, .. } = self;
+        let results = FetchResults { session_id, read_committed, partitions };
+        next_stage(exchange, count, move |exchange| {
+            respond(exchange, entries.into_iter(), results, follower.is_some());
         });
     }
 
+    /// The session is empty until [`respond`] adds the partitions.
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {
         if self.context != FetchContext::Full {
             return NO_SESSION;
         }
         let by_id = exchange.request().version >= TOPIC_ID_FIRST_VERSION;
         let Some(priority) = session_priority(exchange, &self.mode) else { return NO_SESSION };
-        let partitions = self.entries.iter().map(|entry| {
-            (entry.key.clone(), entry.position, entry.fetched.as_ref().and_then(Fetched::offsets))
-        });
-        let now = exchange.cx.now.mono;
-        let id = exchange.caches.sessions.create(by_id, priority, partitions.collect(), now);
+        let (keys, now) = (self.entries.iter().map(|entry| &entry.key), exchange.cx.now.mono);
+        let id = exchange.caches.sessions.create(by_id, priority, keys, now);
         if self.mode.follower.is_some() {
             let connection = exchange.request().socket;
             exchange.caches.sessions.bind(id, connection);
@@ -301,6 +305,35 @@ impl FullFetch {
         exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
         id
     }
+}
+
+/// Adds the next slice of partitions to the response and its session, and responds after the last.
+fn respond(
+    exchange: &mut Exchange<'_>,
+    mut rest: IntoIter<Entry>,
+    mut results: FetchResults,
+    is_replica: bool,
+) {
+    let mut session = exchange.caches.sessions.get(results.session_id);
+    if session.is_none() {
+        // Another session may have evicted it since the last slice.
+        results.session_id = NO_SESSION;
+    }
+    for Entry { key, position, fetched, .. } in rest.by_ref().take(PARTITIONS_PER_SLICE) {
+        let fetched = fetched.expect("every owner has replied");
+        if let Some(session) = &mut session {
+            session.update(&key, position, fetched.offsets());
+        }
+        results.partitions.push((key, fetched));
+    }
+    let count = results.partitions.len();
+    if rest.len() > 0 {
+        return next_stage(exchange, count, move |it| respond(it, rest, results, is_replica));
+    }
+    next_stage(exchange, count, move |exchange| {
+        response::send(exchange, &results, is_replica);
+        exchange.caches.spare_fetches.results.recycle(results.partitions);
+    });
 }
 
 /// `None` while this broker's metadata may lack the registration of a restarted follower. Its

@@ -39,7 +39,7 @@ impl IncrementalFetch {
                 self.wait.bytes_min = 0;
             }
             let (context, mode) = (FetchContext::Sessionless, self.mode.clone());
-            return full::start(exchange, context, &response.listed, mode, self.wait, self.cause);
+            return full::start(exchange, context, response.listed, mode, self.wait, self.cause);
         }
         response.changed.reserve(self.reports.iter().map(|(_, results)| results.len()).sum());
         for (_, mut results) in self.reports.drain(..) {

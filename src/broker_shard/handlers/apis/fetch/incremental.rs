@@ -5,7 +5,7 @@ use broker_codecs::FetchKey;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::typed::SessionReply;
 use shard_messages::{
-    FetchMode, Fetched, Message, ReadCause, Readiness, Request, SessionFetch, SessionSlot,
+    FetchMode, Fetched, Message, ReadCause, Readiness, Request, SessionFetch, SessionSlot, Tally,
 };
 
 use super::response::{self, apply_max_bytes};
@@ -54,7 +54,7 @@ pub(super) fn start(
         exchange.count_poll(|it| current(it, id).topics().collect());
     }
     (fetch.session, fetch.delivery, fetch.mode, fetch.wait) = (id, delivery, mode, wait);
-    fetch.cause = cause;
+    (fetch.cause, fetch.tally) = (cause, Tally::for_minimum(wait.bytes_min));
     if received.is_some() {
         exchange.set_open_ended();
     }
@@ -225,6 +225,7 @@ impl IncrementalFetch {
             mode: self.mode.clone(),
             cause: self.cause,
             bytes_min: self.wait.bytes_min,
+            tally: self.tally.clone(),
             is_shared: false,
             stays_open: self.delivery.stays_open(),
             until: self.wait.until,
@@ -259,6 +260,9 @@ impl IncrementalFetch {
             }
         }
         let is_enough = readiness.reaches(self.wait.bytes_min);
+        if !is_enough && self.tally.is_some() {
+            self.check_tally(exchange);
+        }
         if let Some(stream) = self.delivery.stream()
             && (is_enough || stream.has_changes || self.owners.any(Updated))
         {
@@ -282,6 +286,18 @@ impl IncrementalFetch {
         }
         self.owners.await_updated();
         self.send(exchange, ReadCause::Reread);
+    }
+
+    /// Has the owners read again if they may have enough together. Their reports are older.
+    #[inline(never)]
+    fn check_tally(&mut self, exchange: &mut Exchange<'_>) {
+        if !self.tally.as_mut().is_some_and(Tally::restart_if_reached) {
+            return;
+        }
+        match &mut self.delivery {
+            Delivery::Streamed(stream) => stream.has_changes = true,
+            _ => self.owners.set(current(exchange, self.session).busy_owners(), Updated),
+        }
     }
 
     /// Routes the partitions that have moved to other shards. Returns whether there are any.

@@ -10,6 +10,8 @@ mod response;
 mod streaming;
 mod takeover;
 
+use std::mem::take;
+
 use acl::{Access, Operation, Resource};
 use base::{Duration, PartitionIndex, ShardId, TopicId};
 use broker_codecs::{
@@ -123,7 +125,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
         {
             incremental::start(exchange, id, Delivery::Implicit(listed), mode, wait, cause);
         }
-        Ok(context) => full::start(exchange, context, &request.partitions, mode, wait, cause),
+        Ok(it) => full::start(exchange, it, take(&mut request.partitions), mode, wait, cause),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }
@@ -141,7 +143,7 @@ fn open_implicit(
     let (connection, mut states) = (exchange.request().socket, Vec::new());
     let id = exchange.caches.sessions.open_implicit(connection, &request.partitions, &mut states);
     exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
-    let (id, listed) = (id?, std::mem::take(&mut request.partitions));
+    let (id, listed) = (id?, take(&mut request.partitions));
     let read_committed = mode.read_committed;
     Some((id, Box::new(ListedResults { read_committed, listed, states, changed: Vec::new() })))
 }
