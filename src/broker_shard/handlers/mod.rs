@@ -45,9 +45,7 @@ use network::{ConnectionWork, Role, ServerSettings};
 use pending::PendingRequests;
 use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
-use shard_messages::{
-    ConnectionNotice, PartitionUpdate, Progress, Published, Reply, SessionReport,
-};
+use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Published, Reply};
 use telemetry::{FollowerConnection, ServerReport};
 
 use crate::topic_traffic::TopicTraffic;
@@ -367,7 +365,8 @@ impl Handlers {
             && let Some(continuation) = self.requests.take_continuation(id)
         {
             continuation.deliver(&mut self.exchange(cx, node, id), from, update);
-        } else if let Reply::SessionUpdate(report @ SessionReport { is_complete: true, .. }) = update
+        } else if let Reply::SessionUpdate(report) = update
+            && report.is_complete
             // Any other owner may have read it at earlier positions.
             && was_quiet
             && let Some(session) = self.caches.sessions.get(session)

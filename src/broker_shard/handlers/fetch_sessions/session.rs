@@ -513,7 +513,7 @@ impl Session {
         owner.unread = report.is_complete.then_some(report.partitions.len());
     }
 
-    /// Keeps the results of a complete report for the next request, or until the owner's next change.
+    /// Keeps the results of a complete report for the next request, unless a change precedes it.
     pub(crate) fn keep(&mut self, shard: ShardId, results: Vec<(SessionSlot, Fetched)>) {
         if let Ok(index) = self.owners.binary_search_by_key(&shard, |owner| owner.shard) {
             let owner = &mut self.owners[index];

@@ -204,7 +204,7 @@ impl IncrementalFetch {
     }
 
     /// Passes a consumer's new positions to the owners that have no further records, and lets them
-    /// sleep. One that gets records meanwhile sees this message, or this shard sees its announcement.
+    /// sleep. One that gets records meanwhile sees this message, or this shard sees its change.
     fn notify_exhausted(&self, exchange: &mut Exchange<'_>) {
         let Exchange { cx, caches, .. } = exchange;
         let session = caches.sessions.get(self.session).expect("the session was just opened");
