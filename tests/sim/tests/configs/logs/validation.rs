@@ -31,7 +31,7 @@ fn batches_are_stored_with_the_configured_codec() {
 // Tests configs (topic, broker, dynamic): compression.gzip.level compression.zstd.level
 #[test]
 fn the_level_decides_the_size_of_a_recompressed_batch() {
-    let text = String::from_iter((0..3_000_u32).map(|it| format!("{} ", it * it % 977)));
+    let text = String::from_iter((0..10_000_u32).map(|it| format!("{} ", it * it % 9_973)));
     let record = [("key", Some(text.as_bytes()))];
     let size = |compression| batch(compression, 0, &record).size();
     let gzip = [-1, 1].map(|level| size(Compression::Gzip { level }));
