@@ -28,7 +28,7 @@ pub use state_machine::{
 };
 pub use uncommitted::Uncommitted;
 pub use writer::{
-    Append, BatchTooLarge, KeyValue, RecordSlices, TransactionalProducer, WriteConfig,
+    Append, BatchTooLarge, KeyValue, LargeWrite, RecordSlices, TransactionalProducer, WriteConfig,
 };
 
 #[cfg(test)]

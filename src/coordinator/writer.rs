@@ -81,6 +81,14 @@ pub struct TransactionalProducer {
     pub guard: Option<u64>,
 }
 
+/// A write that fits into a batch only if it compresses well enough. It has no effect until then.
+#[derive(Debug)]
+pub struct LargeWrite {
+    rebuild: Box<Rebuild>,
+    producer: Option<TransactionalProducer>,
+    charge: u64,
+}
+
 /// A batch for the host to append.
 #[derive(Clone, Debug)]
 pub struct Append {
@@ -202,14 +210,15 @@ impl Writer {
         self.sealed.iter().filter_map(|sealed| sealed.append.producer).any(|it| it.id == id)
     }
 
+    /// Writes the records, unless they fit into a batch only when they are compressed.
     pub(crate) fn write<'a>(
         &mut self,
         now: Now,
         producer: Option<TransactionalProducer>,
         records: impl ExactSizeIterator<Item = RecordSlices<'a>> + Clone,
-    ) -> Result<(), BatchTooLarge> {
+    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
         if records.len() == 0 {
-            return Ok(());
+            return Ok(None);
         }
         let new_records = || {
             records.clone().map(|(key, value)| NewRecord {
@@ -229,7 +238,7 @@ impl Writer {
         {
             new_records().for_each(|record| open.append(&record));
             self.written = end;
-            return Ok(());
+            return Ok(None);
         }
         let mut builder =
             BatchBuilder::in_buffer(Offset(0), Compression::None, self.buffers.take());
@@ -242,22 +251,39 @@ impl Writer {
         }
         builder.reserve(plain_bytes);
         new_records().for_each(|record| builder.append(&record));
+        if plain_bytes > limit {
+            let (batch, idle) = (read(&self.build(builder)), &mut IdleCodecs::default());
+            let rebuild = Rebuild::new(&batch, self.config.compression, limit, idle);
+            let rebuild = Box::new(rebuild.map_err(|_| BatchTooLarge)?);
+            return Ok(Some(LargeWrite { rebuild, producer, charge: charge as u64 }));
+        }
         self.seal();
-        if producer.is_none() && plain_bytes <= limit {
+        if producer.is_none() {
             self.open = Some((start, builder));
         } else {
-            let mut sealed = self.sealed_batch((start, end), builder, producer);
-            if plain_bytes > limit {
-                // The caller must know now whether it fits.
-                let (batch, compression) = (&mut sealed.append.batch, self.config.compression);
-                let compressed = records::rebuild(&read(batch), compression, limit);
-                *batch = compressed.map_err(|_| BatchTooLarge)?.bytes().clone();
-                sealed.lacks_codec = false;
-            }
+            let sealed = self.sealed_batch((start, end), builder, producer);
             self.sealed.push_back(sealed);
         }
         self.written = end;
-        Ok(())
+        Ok(None)
+    }
+
+    /// Compresses for about `budget` of work. Returns the write unless that has completed it.
+    pub(crate) fn continue_write(
+        &mut self,
+        mut write: LargeWrite,
+        budget: usize,
+    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
+        if !write.rebuild.advance(budget).map_err(|_| BatchTooLarge)? {
+            return Ok(Some(write));
+        }
+        let batch = write.rebuild.finish(&mut IdleCodecs::default()).map_err(|_| BatchTooLarge)?;
+        self.seal();
+        let (start, end) = (self.written, Position(self.written.0 + write.charge));
+        let append = Append { batch: batch.bytes().clone(), producer: write.producer };
+        self.sealed.push_back(Sealed { start, end, append, lacks_codec: false, followed_by: None });
+        self.written = end;
+        Ok(None)
     }
 
     /// Counts records that are already in the log, up to offset `last`, as the newest write.

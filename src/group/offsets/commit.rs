@@ -49,6 +49,7 @@ impl OffsetManager {
             accepted: self.spare_offsets.take(),
             encoded: self.spare_records.take(),
             bytes_max: turn.plain_bytes_max(),
+            compressing: None,
         }
     }
 
@@ -77,7 +78,7 @@ impl OffsetManager {
             if commit.options.producer.is_none() {
                 groups.renew_classic_session(turn.now.mono, &commit.group_id, &request.member_id);
             }
-            if !self.write_offsets(turn, groups, commit) {
+            if !self.write_offsets(turn, groups, commit)? {
                 fail_successes(results, ErrorCode::UNKNOWN_SERVER_ERROR);
             }
         }
@@ -114,16 +115,23 @@ impl OffsetManager {
         }
     }
 
-    /// Returns false if the offsets do not fit into one batch.
+    /// Returns whether the offsets fit into one batch, or `None` while they are being compressed.
     fn write_offsets(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
         commit: &mut Commit,
-    ) -> bool {
+    ) -> Option<bool> {
         let (producer, group) = (commit.options.producer, commit.group_id.clone());
-        if commit.is_too_large() || turn.write_slices(producer, commit.records()).is_err() {
-            return false;
+        let written = match commit.compressing.take() {
+            Some(write) => turn.continue_write(write),
+            None if commit.is_too_large() => return Some(false),
+            None => turn.start_write(producer, commit.records()),
+        };
+        let Ok(unfinished) = written else { return Some(false) };
+        if unfinished.is_some() {
+            commit.compressing = unfinished;
+            return None;
         }
         groups.create_if_absent(turn, &group);
         let offsets = VecDeque::from(std::mem::take(&mut commit.accepted));
@@ -133,7 +141,7 @@ impl OffsetManager {
             groups,
             Job::Store { group, transaction: producer.map(|it| it.id), offsets },
         );
-        true
+        Some(true)
     }
 
     fn check_metadata(&self, partition: &OffsetCommitRequestPartition) -> Result<(), ErrorCode> {

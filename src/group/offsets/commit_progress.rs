@@ -1,6 +1,6 @@
 //! What an offset commit keeps between its slices.
 
-use coordinator::{RecordSlices, TransactionalProducer};
+use coordinator::{LargeWrite, RecordSlices, TransactionalProducer};
 use protocol::{ErrorCode, Str};
 
 use super::record::{RecordSpan, append_offset};
@@ -30,6 +30,8 @@ pub(super) struct Commit {
     pub(super) encoded: Vec<u8>,
     /// The limit of the first turn. A later, higher one must not admit a partly encoded commit.
     pub(super) bytes_max: usize,
+    /// Set while its records are being compressed.
+    pub(super) compressing: Option<LargeWrite>,
 }
 
 /// A valid offset with its record.

@@ -170,3 +170,29 @@ fn a_stream_of_fetches_does_not_keep_a_write_waiting() {
     }
     assert_eq!(commit_codes(world.response(later)), [NONE]);
 }
+
+#[test]
+fn a_commit_that_fits_only_when_compressed_takes_several_turns() {
+    for (noise_words, code) in [(4, NONE), (100, ErrorCode::UNKNOWN_SERVER_ERROR)] {
+        let compression = records::Codec::Gzip.into();
+        let write = WriteConfig { compression, batch_bytes_max: 20_000, ..WriteConfig::default() };
+        let mut world = World::new(GroupConfig { write, ..GroupConfig::default() });
+        let mut request = commit_request("g", "", -1, &[(TOPIC, 0, 5); 60]);
+        let random = &mut base::Random::new(1);
+        for partition in request.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+            let noise = (0..noise_words).map(|_| format!("{:016x}", random.next_u64()));
+            partition.committed_metadata =
+                Some(format!("{:x<4000}", String::from_iter(noise)).into());
+        }
+        let (ticket, mut turns) = (world.send(9, GroupRequest::Commit(request.into())), 0);
+        while world.responses.is_empty() {
+            assert_eq!((world.end, stored(&world)), (0, 0));
+            world.coordinator.on_timer(world.now());
+            world.pump();
+            turns += 1;
+        }
+        assert!(turns > 1, "{turns}");
+        assert_eq!(commit_codes(world.response(ticket)), [code; 60]);
+        assert_eq!(stored(&world), usize::from(code == NONE));
+    }
+}
