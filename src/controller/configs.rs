@@ -225,13 +225,19 @@ fn alter_each<'a, C: Copy>(
     resources: impl Iterator<Item = (i8, &'a Str, C)> + Clone,
     mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Rejection>,
 ) -> (Vec<VersionedRecord>, Results) {
-    let mut occurrences: SortedMap<(i8, &str), usize> = SortedMap::new();
-    for (code, name, _) in resources.clone() {
-        *occurrences.entry((code, &**name)).or_default() += 1;
+    let names = Vec::from_iter(resources.clone().map(|(_, name, _)| &name.as_bytes()[..]));
+    let (codes, order) = (Vec::from_iter(resources.clone().map(|it| it.0)), base::order_of(&names));
+    let mut is_repeated = vec![false; names.len()];
+    for namesakes in order.chunk_by(|left, right| left.1 == right.1).filter(|it| it.len() > 1) {
+        let mut first_of_type = SortedMap::new();
+        for &(index, _) in namesakes {
+            let first = *first_of_type.entry(codes[index]).or_insert(index);
+            (is_repeated[first], is_repeated[index]) = (first != index, first != index);
+        }
     }
     let (mut records, mut results) = (Vec::new(), Vec::new());
-    for (code, name, configs) in resources {
-        let result = if occurrences.get(&(code, &**name)).is_some_and(|times| *times > 1) {
+    for ((code, name, configs), is_repeated) in resources.zip(is_repeated) {
+        let result = if is_repeated {
             let message = "The request lists this resource twice.";
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
         } else {

@@ -379,7 +379,8 @@ pub fn delete_topics(
 
 /// The topics of a DeleteTopics request, with duplicates and malformed entries separated.
 struct DeletionTargets {
-    names: SortedSet<Str>,
+    /// In order.
+    names: Vec<Str>,
     ids: SortedSet<TopicId>,
     repeated_ids: SortedSet<TopicId>,
     rejected: Vec<DeletableTopicResult>,
@@ -391,14 +392,8 @@ impl DeletionTargets {
             deleted(name, id, Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
         };
         let mut rejected = Vec::new();
-        let (mut names, mut repeated_names) = (SortedSet::new(), SortedSet::new());
         let (mut ids, mut repeated_ids) = (SortedSet::new(), SortedSet::new());
-        let mut add_name = |name: &Str| {
-            if !names.insert(name.clone()) {
-                repeated_names.insert(name.clone());
-            }
-        };
-        request.topic_names.iter().for_each(&mut add_name);
+        let mut listed = Vec::from_iter(&request.topic_names);
         for topic in &request.topics {
             match (&topic.name, topic.topic_id) {
                 (None, Uuid::ZERO) => {
@@ -410,16 +405,21 @@ impl DeletionTargets {
                         repeated_ids.insert(id);
                     }
                 }
-                (Some(name), Uuid::ZERO) => add_name(name),
+                (Some(name), Uuid::ZERO) => listed.push(name),
                 (Some(name), id) => {
                     let message = "Give a topic name or an id, not both.";
                     rejected.push(reject(Some(name), id, message));
                 }
             }
         }
-        for name in repeated_names {
-            names.remove(&name);
-            rejected.push(reject(Some(&name), Uuid::ZERO, "The request lists this topic twice."));
+        let order = base::order_of(&Vec::from_iter(listed.iter().map(|it| &it.as_bytes()[..])));
+        let mut names = Vec::new();
+        for namesakes in order.chunk_by(|left, right| left.1 == right.1) {
+            let (name, message) = (listed[namesakes[0].0], "The request lists this topic twice.");
+            match namesakes.len() {
+                1 => names.push(name.clone()),
+                _ => rejected.push(reject(Some(name), Uuid::ZERO, message)),
+            }
         }
         for id in &repeated_ids {
             ids.remove(id);

@@ -1,6 +1,8 @@
 //! What the coordinator keeps per transactional id, and how each transition changes it.
 
-use base::{CompactSort, ProducerEpoch, ProducerId, TopicPartition};
+use std::sync::Arc;
+
+use base::{ProducerEpoch, ProducerId, TopicPartition};
 use protocol::Str;
 
 use crate::message::{Producer, TransactionVersion};
@@ -207,7 +209,11 @@ impl Transaction {
 
 /// Sorts partitions and removes duplicates.
 pub(crate) fn sorted(mut partitions: Vec<TopicPartition>) -> Box<[TopicPartition]> {
-    partitions.compact_sort();
+    // The partitions of one request share their topic's name, and may repeat many times.
+    partitions.sort_unstable_by(|left, right| match Arc::ptr_eq(&left.topic, &right.topic) {
+        true => left.partition.cmp(&right.partition),
+        false => left.cmp(right),
+    });
     partitions.dedup();
     partitions.into()
 }

@@ -51,13 +51,13 @@ impl ClassicGroups {
 
     /// Stores the leader's assignment.
     fn assign(&mut self, turn: &mut Turn<'_, impl Machine>, id: &Str, request: &SyncGroupRequest) {
-        let given = request.assignments.iter();
+        let group = self.group_mut(id);
+        let given = request.assignments.iter().filter(|it| group.member(&it.member_id).is_some());
         let given: SortedMap<&str, &Bytes> =
             given.map(|part| (&*part.member_id, &part.assignment)).collect::<SortedMap<_, _>>();
         let assignment = |member: &str| -> Bytes {
             given.get(member).map(|part| Bytes::copy_from_slice(part)).unwrap_or_default()
         };
-        let group = self.group_mut(id);
         assert_eq!(
             group.state,
             GroupState::CompletingRebalance,
