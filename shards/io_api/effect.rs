@@ -7,7 +7,8 @@ use base::{Instant, LogLevels, ShardId, Spares, Token};
 
 use crate::socket::Part;
 use crate::{
-    FileEffect, RemoteEffect, RemoteOperation, RemoteSegment, RemoteThreads, SocketEffect,
+    Computation, FileEffect, RemoteEffect, RemoteOperation, RemoteSegment, RemoteThreads,
+    SocketEffect,
 };
 
 /// One of the two queues from a shard to another. They are separate so that a reply never waits
@@ -34,6 +35,9 @@ pub enum Effect<M> {
     Remote(Box<RemoteEffect>),
     /// Changes how many of those operations the node runs at a time.
     SetRemoteThreads(RemoteThreads),
+    /// Runs a function on another thread. Each has exactly one [`crate::Event::Computed`], in any
+    /// order. The machine limits how many are pending.
+    Compute(Computation),
     /// Sends `message` to a shard of this node, possibly the sender. Messages of one lane arrive in
     /// order. A full lane delays them.
     Mesh {

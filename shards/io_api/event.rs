@@ -110,6 +110,13 @@ pub enum Event<M> {
     },
     /// An operation on the object store completed.
     Remote(Box<RemoteEvent>),
+    /// An [`crate::Effect::Compute`] completed.
+    Computed {
+        /// The token of the computation.
+        token: Token,
+        /// What its function returned.
+        result: Box<dyn Any + Send>,
+    },
 
     /// A message from a shard of this node.
     Mesh {

@@ -12,6 +12,7 @@
 //!
 //! Depends on: `base`, `bytes`. Deliberately absent: Kafka's protocol and file formats.
 
+mod computation;
 mod effect;
 mod event;
 mod file;
@@ -23,6 +24,7 @@ mod socket;
 mod tls;
 mod tuning;
 
+pub use computation::Computation;
 pub use effect::{Effect, Effects, Lane, Report};
 pub use event::Event;
 pub use file::{

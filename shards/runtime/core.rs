@@ -9,6 +9,7 @@ use uring::{Completion, Operation, Ring, Wait};
 
 use crate::affinity::Affinity;
 use crate::clock::Clock;
+use crate::computations::Computations;
 use crate::context::{Context, Events, MachineId, UserData};
 use crate::counters::Counters;
 use crate::current_shard::as_shard;
@@ -67,6 +68,7 @@ pub(crate) struct Core<M> {
     network: Network,
     files: Files,
     remote: Remote,
+    computations: Computations<M>,
     links: Links<M>,
     events: Events<M>,
     // Reused across turns to avoid allocation.
@@ -127,7 +129,9 @@ impl<M: Send + 'static> Core<M> {
         let urgent = urgent.map(|index| index as MachineId);
         let node = (Arc::clone(&shared), Arc::clone(&disks));
         let files = Files::new(settings, node, links.thread(), urgent);
+        let (jobs, release_memory) = (shared.computations.clone(), settings.release_memory);
         Self {
+            computations: Computations::new(jobs, Arc::clone(&eventfd), release_memory),
             remote: Remote::new(settings.remote_storage.clone(), eventfd),
             network: Network::new(settings, machines.len(), Arc::clone(&shared), links.thread()),
             load: LoadMeter::new(settings.recorder.clone(), shards.clone()),
@@ -146,7 +150,7 @@ impl<M: Send + 'static> Core<M> {
             shared,
             counters,
             set_log_levels: settings.set_log_levels,
-            release_memory: settings.release_memory,
+            release_memory,
             release_at: Instant::ZERO,
             monitor: settings.monitor.clone(),
             watch_at: Instant::FAR_FUTURE,
@@ -345,6 +349,7 @@ impl<M: Send + 'static> Core<M> {
         match completion.user {
             UserData::Notified => {
                 self.remote.take_completed(&mut self.events);
+                self.computations.take_completed(&mut self.events);
                 if !completion.more {
                     let eventfd = Arc::clone(self.shared.eventfd(self.links.thread()));
                     self.ring.start(Operation::PollEventFd(eventfd), UserData::Notified);
@@ -425,6 +430,7 @@ impl<M: Send + 'static> Core<M> {
                     }
                     Effect::Remote(effect) => self.remote.start(owner, *effect),
                     Effect::SetRemoteThreads(threads) => self.remote.resize(threads),
+                    Effect::Compute(computation) => self.computations.start(owner, computation),
                     Effect::WakeAt(at) => hosted.wake_at = at,
                     Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
                     Effect::Report(report) => {

@@ -10,6 +10,7 @@
 mod affinity;
 mod backend_choice;
 mod clock;
+mod computations;
 mod connection;
 mod context;
 mod core;

@@ -11,6 +11,7 @@ use uring::{Ring, Signals, ThreadPool, WakeReason};
 
 use crate::affinity::{Affinity, neighbours, run_on};
 use crate::backend_choice::BackendChoice;
+use crate::computations::COMPUTE_THREADS_MAX;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
 use crate::current_shard::as_shard;
@@ -18,7 +19,7 @@ use crate::disk_queues::QueueKind;
 use crate::files::Disks;
 use crate::links::{Links, build_links};
 use crate::open_files::OpenFiles;
-use crate::resolver::{LOOKUP_THREADS_MAX, Lookups};
+use crate::resolver::LOOKUP_THREADS_MAX;
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 
@@ -52,7 +53,7 @@ pub struct Node {
     threads: Vec<JoinHandle<()>>,
     disks: Arc<Disks>,
     /// Dropping it ends its threads, without waiting for a lookup.
-    _lookups: ThreadPool,
+    _helpers: ThreadPool,
 }
 
 /// What each event loop thread starts with.
@@ -69,10 +70,11 @@ struct Launch {
     all_spawned: Arc<OnceLock<bool>>,
 }
 
-/// The least and the most threads for disks and name lookups in a node with `shards` machines.
+/// The least and the most threads for disks, name lookups and computations in a node with
+/// `shards` machines.
 pub fn helper_threads(settings: &Settings, shards: usize) -> (usize, usize) {
     let (least, most) = Disks::threads(settings, shards);
-    (least + 1, most + LOOKUP_THREADS_MAX)
+    (least + 1, most + LOOKUP_THREADS_MAX + COMPUTE_THREADS_MAX)
 }
 
 /// Runs a node until all its machines have stopped. SIGTERM, SIGINT and SIGHUP start the shutdown.
@@ -118,12 +120,12 @@ impl Node {
             .collect();
         let machines = shards.iter().map(Vec::len).sum();
         let disks = Arc::new(Disks::start(&settings, machines).map_err(unstartable("disk-io"))?);
-        let (pool, lookups) = Lookups::start().map_err(unstartable("lookup"))?;
+        let pool = Shared::start_helpers(threads.len()).map_err(unstartable("helper"))?;
         let limit = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX);
         let open_files = OpenFiles::new(limit, threads.len(), disks.queue(None, QueueKind::Closes));
         let names = threads.iter().map(|thread| thread.name.clone()).collect();
         let receive_memory = SharedMemory::new(settings.receive_bytes_max);
-        let shared = Arc::new(Shared::new(names, machines, open_files, lookups, receive_memory)?);
+        let shared = Arc::new(Shared::new(names, machines, open_files, &pool, receive_memory)?);
         if let Some(monitor) = &settings.monitor {
             monitor.attach(Arc::clone(&shared), shards.clone());
         }
@@ -134,7 +136,7 @@ impl Node {
         let launch = Launch { backend, cpus, settings, shared, disks, all_spawned };
         let threads = launch.spawn_all(threads.into_iter().zip(links));
         let is_complete = threads.len() == rings;
-        let node = Self { shared: launch.shared, threads, disks: launch.disks, _lookups: pool };
+        let node = Self { shared: launch.shared, threads, disks: launch.disks, _helpers: pool };
         if is_complete {
             return Ok(node);
         }

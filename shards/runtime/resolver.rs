@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use base::{HostPort, Locked, SortedMap};
 use io_api::Token;
-use uring::{EventFd, JobQueue, ThreadPool};
+use uring::{EventFd, JobQueue};
 
 use crate::context::MachineId;
 use crate::transport::Transport;
@@ -38,16 +38,8 @@ pub(crate) struct Lookups {
 }
 
 impl Lookups {
-    /// Starts the first thread. Fails if that is impossible.
-    pub(crate) fn start() -> io::Result<(ThreadPool, Arc<Self>)> {
-        Self::with(resolve)
-    }
-
-    fn with(resolve: fn(&str) -> LookupResult) -> io::Result<(ThreadPool, Arc<Self>)> {
-        let warn = |error: &io::Error| tracing::warn!(%error, "cannot start a thread for lookups");
-        let pool = ThreadPool::start("lookup", &[LOOKUP_THREADS_MAX], warn)?;
-        let lookups = Arc::new(Self { jobs: pool.queue(0), waiters: Locked::default(), resolve });
-        Ok((pool, lookups))
+    pub(crate) fn new(jobs: JobQueue) -> Arc<Self> {
+        Arc::new(Self { jobs, waiters: Locked::default(), resolve })
     }
 
     fn look_up(self: &Arc<Self>, host: Arc<str>, waiter: Waiter) {
@@ -142,19 +134,23 @@ mod tests {
     use std::sync::Barrier;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use uring::ThreadPool;
+
     use super::*;
 
     #[test]
     fn cores_share_the_lookup_of_a_name_and_each_keeps_its_port() {
         static CALLS: AtomicUsize = AtomicUsize::new(0);
         static ALL_STARTED: Barrier = Barrier::new(2);
-        let (pool, lookups) = Lookups::with(|_| {
+        let pool = ThreadPool::start("lookup", &[LOOKUP_THREADS_MAX], |_| {}).unwrap();
+        let resolve = |_: &str| {
             if CALLS.fetch_add(1, Ordering::Relaxed) == 0 {
                 ALL_STARTED.wait();
             }
             Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
-        })
-        .unwrap();
+        };
+        let lookups =
+            Arc::new(Lookups { jobs: pool.queue(0), waiters: Locked::default(), resolve });
         let eventfd = Arc::new(EventFd::new().unwrap());
         let start = |port| {
             let mut resolver = Resolver::new(Arc::clone(&lookups), Arc::clone(&eventfd));

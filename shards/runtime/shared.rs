@@ -5,13 +5,17 @@ use std::sync::{Arc, OnceLock};
 
 use base::{Duration, SharedMemory};
 use mesh::SleepFlag;
-use uring::{EventFd, RingHandle};
+use uring::{EventFd, JobQueue, RingHandle, ThreadPool};
 
 use crate::clock::Clock;
+use crate::computations::COMPUTE_THREADS_MAX;
 use crate::counters::{Counters, CountersSnapshot};
 use crate::inbound::Inbound;
 use crate::open_files::OpenFiles;
-use crate::resolver::Lookups;
+use crate::resolver::{LOOKUP_THREADS_MAX, Lookups};
+
+const LOOKUP_QUEUE: usize = 0;
+const COMPUTE_QUEUE: usize = 1;
 
 /// Why a node failed to start, or stopped abnormally.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,6 +74,7 @@ pub(crate) struct Shared {
     pub(crate) open_files: Arc<OpenFiles>,
     pub(crate) inbound: Inbound,
     pub(crate) lookups: Arc<Lookups>,
+    pub(crate) computations: JobQueue,
     pub(crate) receive_memory: SharedMemory,
     /// When a shortage of descriptors or memory may next be logged, in nanoseconds.
     warn_of_shortage_at: AtomicU64,
@@ -84,12 +89,20 @@ struct SharedThread {
 }
 
 impl Shared {
+    /// Starts the first of the threads for name lookups and computations. These get at most half of
+    /// the `cores`.
+    pub(crate) fn start_helpers(cores: usize) -> std::io::Result<ThreadPool> {
+        let limits = [LOOKUP_THREADS_MAX, cores.div_ceil(2).min(COMPUTE_THREADS_MAX)];
+        let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot start a helper thread");
+        ThreadPool::start("helper", &limits, warn)
+    }
+
     /// `names` has one entry per thread. Fails if the eventfds cannot be created.
     pub(crate) fn new(
         names: Vec<String>,
         machines: usize,
         open_files: OpenFiles,
-        lookups: Arc<Lookups>,
+        helpers: &ThreadPool,
         receive_memory: SharedMemory,
     ) -> Result<Self, RunError> {
         let eventfd =
@@ -115,7 +128,8 @@ impl Shared {
             clock: Clock::start(),
             open_files: Arc::new(open_files),
             inbound: Inbound::default(),
-            lookups,
+            lookups: Lookups::new(helpers.queue(LOOKUP_QUEUE)),
+            computations: helpers.queue(COMPUTE_QUEUE),
             receive_memory,
             warn_of_shortage_at: AtomicU64::new(0),
         })

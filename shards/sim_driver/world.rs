@@ -711,6 +711,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.queue.push(at, Item::Remote { from, process, effect });
             }
             Effect::SetRemoteThreads(it) => self.object_store.on_resized(from.node, it),
+            Effect::Compute(computation) => {
+                let (node, process) = (from.node, self.process(from.node).number);
+                let at = self.faults.mesh_delay.after(self.now, &mut self.streams.mesh);
+                let input = Input::Event(computation.run());
+                self.queue.push(at, Item::Arrive { node, process, to: from.shard, input });
+            }
             Effect::WakeAt(at) => self.set_timer(from, at),
             // All simulated nodes share one logger.
             Effect::SetLogLevels(_) => {}

@@ -49,7 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         let version = exchange.request().version;
         let error_code = fencing_error(codes[0], version, PRODUCER_FENCED_FIRST_VERSION);
         let response = AddOffsetsToTxnResponse { error_code, ..Default::default() };
-        exchange.respond::<AddOffsetsToTxnRequest>(&response);
+        exchange.respond::<AddOffsetsToTxnRequest>(response);
     });
     Ok(())
 }

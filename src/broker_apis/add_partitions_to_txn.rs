@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ::metadata::Image;
+use acl::Access;
 use acl::CLUSTER_NAME;
 use acl::Operation::{ClusterAction, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
@@ -10,6 +12,7 @@ use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out;
 use network::{Class, RequestError, descriptor};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTransaction as Transaction;
@@ -21,7 +24,7 @@ use protocol::{
 };
 use txn::{AddPartitions, Producer, TransactionVersion};
 
-use crate::transactions::{TransactionRoute, fencing_error, route};
+use crate::transactions::{fencing_error, route};
 
 const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
 /// From this version on only brokers send the request (KIP-890).
@@ -48,13 +51,31 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     let transactions = transactions_of(request, version);
-    let routes: Vec<_> = transactions.iter().map(|it| route_valid(exchange, it, version)).collect();
-    fan_out(exchange, transactions.into_iter().zip(routes), move |exchange, outcomes| {
-        let results = outcomes.map(|(transaction, codes)| {
-            let for_version = |code| fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION);
-            result(transaction, codes.into_iter().map(for_version))
+    let view = exchange.cx.view.expect("there is an image before there are connections");
+    let (image, elements) = (Arc::clone(&view.image), frame.decoded_elements());
+    let check = move |access: Access<'_>| {
+        let each = transactions.into_iter().map(|it| (checked(&image, access, &it, version), it));
+        Vec::from_iter(each)
+    };
+    compute(exchange, elements, check, move |exchange, transactions| {
+        let parts = transactions.into_iter().map(|(add, transaction)| {
+            let route = add.and_then(|add| route(exchange, &transaction.transactional_id, add));
+            (transaction, route)
         });
-        exchange.respond::<AddPartitionsToTxnRequest>(&response(version, results));
+        let parts = Vec::from_iter(parts);
+        fan_out(exchange, parts, move |exchange, outcomes| {
+            let build = move |_: Access<'_>| {
+                let for_version =
+                    |code| fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION);
+                response(
+                    version,
+                    outcomes.map(|(it, codes)| result(it, codes.into_iter().map(for_version))),
+                )
+            };
+            compute(exchange, elements, build, |it, response| {
+                it.respond::<AddPartitionsToTxnRequest>(response)
+            });
+        });
     });
     Ok(())
 }
@@ -72,18 +93,18 @@ fn transactions_of(request: AddPartitionsToTxnRequest, version: i16) -> Vec<Tran
     }]
 }
 
-/// Routes a transaction to its coordinator. One invalid partition fails all of its partitions.
-fn route_valid(
-    exchange: &Exchange<'_>,
+/// The request for a transaction's coordinator. One invalid partition fails all of its partitions.
+fn checked(
+    image: &Image,
+    access: Access<'_>,
     transaction: &Transaction,
     version: i16,
-) -> TransactionRoute<AddPartitions> {
+) -> Result<AddPartitions, Vec<ErrorCode>> {
     let (mut partitions, mut errors) = (Vec::new(), Vec::new());
     for requested in &transaction.topics {
         let is_forbidden = version < BATCHED_FIRST_VERSION
-            && (is_internal(&requested.name)
-                || !exchange.access().allows(Write, Topic, &requested.name));
-        let topic = exchange.cx.image.and_then(|image| image.topic_by_name(&requested.name));
+            && (is_internal(&requested.name) || !access.allows(Write, Topic, &requested.name));
+        let topic = image.topic_by_name(&requested.name);
         for partition in requested.partitions.iter().copied().map(PartitionIndex) {
             errors.push(match topic.filter(|topic| topic.partition(partition).is_some()) {
                 _ if is_forbidden => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -98,14 +119,13 @@ fn route_valid(
     if partitions.len() < errors.len() {
         return Err(errors);
     }
-    let add = AddPartitions {
+    Ok(AddPartitions {
         transactional_id: transaction.transactional_id.clone(),
         producer: Producer::new(transaction.producer_id, transaction.producer_epoch),
         partitions,
         verify_only: transaction.verify_only,
         client_version: TransactionVersion::of_add_partitions(version),
-    };
-    route(exchange, &transaction.transactional_id, add)
+    })
 }
 
 /// `codes` has one entry for each partition of the transaction, in request order.

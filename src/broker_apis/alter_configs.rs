@@ -37,6 +37,9 @@ trait AlterRequest: network::ErrorCodes<Response: Default> + 'static {
     /// The result of one resource.
     type Result;
 
+    /// Whether the node that receives it validates or applies some of its resources.
+    fn has_local_resource(&self) -> bool;
+
     /// Rejects invalid resources and separates loggers from those to forward.
     fn split(self, exchange: &Exchange<'_>, frame: &RequestFrame) -> PendingAlter<Self>;
 
@@ -52,9 +55,13 @@ macro_rules! alters {
         impl AlterRequest for $request {
             type Result = $module::AlterConfigsResourceResponse;
 
+            fn has_local_resource(&self) -> bool {
+                self.resources.iter().any(|it| is_local(it.resource_type))
+            }
+
             fn split(self, exchange: &Exchange<'_>, frame: &RequestFrame) -> PendingAlter<Self> {
                 let (mut results, mut unvalidated) = (Vec::new(), Vec::new());
-                let named = self.resources.iter();
+                let named = self.resources.iter().filter(|one| is_local(one.resource_type));
                 let named = named.map(|one| (one.resource_type, one.resource_name.clone()));
                 let repeated = controller::repeated(named);
                 let empty = || Self { validate_only: self.validate_only, ..Self::default() };
@@ -127,13 +134,13 @@ alters!(
     controller::alter_broker
 );
 
+fn is_local(code: i8) -> bool {
+    matches!(ResourceType::of_code(code), Some(ResourceType::Broker | ResourceType::BrokerLogger))
+}
+
 /// Authorizes the resources that this node validates or applies. The controller does the others.
 fn denial(exchange: &Exchange<'_>, code: i8) -> Option<ApiError> {
-    let is_local = matches!(
-        ResourceType::of_code(code),
-        Some(ResourceType::Broker | ResourceType::BrokerLogger)
-    );
-    (is_local && !exchange.access().allows_cluster(acl::Operation::AlterConfigs))
+    (is_local(code) && !exchange.access().allows_cluster(acl::Operation::AlterConfigs))
         .then(|| ApiError::plain(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
 }
 
@@ -163,7 +170,11 @@ fn handle<R: AlterRequest>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
-    let pending = frame.body::<R>()?.split(exchange, frame);
+    let request: R = frame.body()?;
+    if !request.has_local_resource() {
+        return forwarded::handle(exchange, frame);
+    }
+    let pending = request.split(exchange, frame);
     if pending.results.is_empty() && pending.unvalidated.is_empty() && pending.parts.len() <= 1 {
         return forwarded::handle(exchange, frame);
     }
@@ -194,7 +205,7 @@ impl<R: AlterRequest> PendingAlter<R> {
             self.results.compact_sort_by_key(|(index, _)| *index);
             let mut response = R::Response::default();
             R::results(&mut response).extend(self.results.into_iter().map(|(_, result)| result));
-            return exchange.respond::<R>(&response);
+            return exchange.respond::<R>(response);
         };
         let context = exchange.request();
         let part = RequestFrame::of(context.correlation_id, None, context.version, part);

@@ -145,7 +145,7 @@ impl AlterReplicaLogDirs {
 
     fn respond(self, exchange: &mut Exchange<'_>) {
         let response = AlterReplicaLogDirsResponse { results: self.results, ..Default::default() };
-        exchange.respond::<AlterReplicaLogDirsRequest>(&response);
+        exchange.respond::<AlterReplicaLogDirsRequest>(response);
     }
 }
 

@@ -25,6 +25,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         response.unknown_tags.0.push((STREAMING_TAG, bytes::Bytes::new()));
     }
     exchange.set_response_version(version);
-    exchange.respond::<ApiVersionsRequest>(&response);
+    exchange.respond::<ApiVersionsRequest>(response);
     Ok(())
 }

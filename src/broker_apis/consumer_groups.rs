@@ -1,15 +1,16 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
 
-use acl::{Operation, Resource};
+use acl::{Access, Operation, Resource};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use group::GroupRequest;
 use network::descriptor;
 use protocol::consumer_group_describe_response::DescribedGroup;
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    DecodeError, ErrorCode, RequestFrame, Str,
+    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str,
 };
 use shard_messages::typed::{DescribeConsumerGroup, TypedRequest};
 
@@ -38,24 +39,42 @@ pub(crate) const DESCRIBE: Api = Api {
 };
 
 fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
-    let request: ConsumerGroupHeartbeatRequest = frame.body()?;
+    let mut request: ConsumerGroupHeartbeatRequest = frame.body()?;
     if !is_enabled(exchange) {
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (access, group) = (exchange.access(), request.group_id.clone());
-    let authorized = access.check(Operation::Read, Resource::Group, &group).and_then(|()| {
-        let mut topics = request.subscribed_topic_names.iter().flatten();
-        topics.try_for_each(|name| access.check(Operation::Describe, Resource::Topic, name))
-    });
-    if let Err(code) = authorized {
-        exchange.fail(frame, code, None);
+    let group = request.group_id.clone();
+    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
         return Ok(());
     }
-    let request = Box::new((request, access.grants()));
-    send_to_group(exchange, &group, request, |exchange, response| {
-        exchange.respond::<ConsumerGroupHeartbeatRequest>(&response);
+    let check = move |access: Access<'_>| {
+        check_subscription(access, &mut request.subscribed_topic_names)?;
+        Ok(Box::new((request, access.grants())))
+    };
+    compute(exchange, frame.decoded_elements(), check, move |exchange, checked| {
+        let respond =
+            |it: &mut Exchange<'_>, response| it.respond::<ConsumerGroupHeartbeatRequest>(response);
+        match checked {
+            Ok(request) => send_to_group(exchange, &group, request, respond),
+            Err(error_code) => respond(
+                exchange,
+                ConsumerGroupHeartbeatResponse { error_code, ..Default::default() },
+            ),
+        }
     });
+    Ok(())
+}
+
+/// Authorizes a member's topics, and sorts them so that its coordinator need not.
+#[inline]
+pub(crate) fn check_subscription(
+    access: Access<'_>,
+    topics: &mut Option<Vec<Str>>,
+) -> Result<(), ErrorCode> {
+    let Some(topics) = topics else { return Ok(()) };
+    topics.iter().try_for_each(|name| access.check(Operation::Describe, Resource::Topic, name))?;
+    group::sort_names(topics);
     Ok(())
 }
 

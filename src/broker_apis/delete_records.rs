@@ -46,11 +46,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             (partition.partition_index, part.map_err(Err))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(row, |(name, _), partitions| {
-                DeleteRecordsTopicResult { name, partitions, ..Default::default() }
+            outcomes.respond::<DeleteRecordsRequest>(exchange, |outcomes| {
+                let topics = outcomes.into_topics(row, |(name, _), partitions| {
+                    DeleteRecordsTopicResult { name, partitions, ..Default::default() }
+                });
+                DeleteRecordsResponse { topics, ..Default::default() }
             });
-            let response = DeleteRecordsResponse { topics, ..Default::default() };
-            exchange.respond::<DeleteRecordsRequest>(&response);
         },
     );
     Ok(())

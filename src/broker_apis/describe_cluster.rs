@@ -22,11 +22,11 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         query.run(&setup.shared.recorder, setup.node.0, setup.data_shards, now_ms)
     });
     if let Some(response) = recording {
-        exchange.respond::<DescribeClusterRequest>(&response);
+        exchange.respond::<DescribeClusterRequest>(response);
         return Ok(());
     }
     match request.endpoint_type {
-        BROKERS => exchange.respond::<DescribeClusterRequest>(&response(exchange, &request)),
+        BROKERS => exchange.respond::<DescribeClusterRequest>(response(exchange, &request)),
         CONTROLLERS => {
             let message = "this is a BROKER listener, not a CONTROLLER listener";
             exchange.fail(frame, ErrorCode::MISMATCHED_ENDPOINT_TYPE, Some(message));

@@ -48,5 +48,5 @@ fn describe(
     let denied = request.take_denied(exchange.access(), &view.image);
     let mut response = controller::describe_configs(&own, &view.image, request, so_far);
     DescribeConfigsRequest::complete(&mut response, denied, exchange.access());
-    rest.respond::<DescribeConfigsRequest>(exchange, &response);
+    rest.respond::<DescribeConfigsRequest>(exchange, response);
 }

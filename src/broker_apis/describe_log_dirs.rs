@@ -60,7 +60,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     if Release::read(&request.unknown_tags).is_some() {
         let mut response = DescribeLogDirsResponse::default();
         Release(env!("CARGO_PKG_VERSION").into()).write(&mut response.unknown_tags);
-        exchange.respond::<DescribeLogDirsRequest>(&response);
+        exchange.respond::<DescribeLogDirsRequest>(response);
         return Ok(());
     }
     if request.unknown_tags.get(TRAFFIC_TAG).is_some() {
@@ -98,7 +98,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 fn list_clients(exchange: &mut Exchange<'_>, request: PageRequest) {
     let page = exchange.cx.setup.shared.clients.page(exchange.cx.now.mono, request);
     let response = DescribeLogDirsResponse { unknown_tags: page.tags(), ..Default::default() };
-    exchange.respond::<DescribeLogDirsRequest>(&response);
+    exchange.respond::<DescribeLogDirsRequest>(response);
 }
 
 impl Continuation for DescribeLogDirs {
@@ -150,7 +150,7 @@ impl DescribeLogDirs {
                 return self.describe_next(exchange, results);
             }
             let response = DescribeLogDirsResponse { results, ..Default::default() };
-            exchange.respond::<DescribeLogDirsRequest>(&response);
+            exchange.respond::<DescribeLogDirsRequest>(response);
         });
     }
 }

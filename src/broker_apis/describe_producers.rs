@@ -52,15 +52,16 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             (index, part.map_err(Err))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(row, |(name, error), mut partitions| {
-                let message = error.map(|(_, message)| Str::from(message));
-                for partition in &mut partitions {
-                    partition.error_message = message.clone();
-                }
-                TopicResponse { name, partitions, ..Default::default() }
+            outcomes.respond::<DescribeProducersRequest>(exchange, |outcomes| {
+                let topics = outcomes.into_topics(row, |(name, error), mut partitions| {
+                    let message = error.map(|(_, message)| Str::from(message));
+                    for partition in &mut partitions {
+                        partition.error_message = message.clone();
+                    }
+                    TopicResponse { name, partitions, ..Default::default() }
+                });
+                DescribeProducersResponse { topics, ..Default::default() }
             });
-            let response = DescribeProducersResponse { topics, ..Default::default() };
-            exchange.respond::<DescribeProducersRequest>(&response);
         },
     );
     Ok(())

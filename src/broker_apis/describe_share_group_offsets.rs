@@ -221,7 +221,7 @@ fn read_end_offsets(
         outcomes.for_each(|(label, found)| set_lag(&mut groups, label, found.map(|it| it.offset)));
         fan_out(exchange, remote, move |exchange, outcomes| {
             outcomes.for_each(|(label, end)| set_lag(&mut groups, label, end));
-            rest.respond::<Request>(exchange, &Response { groups, ..Default::default() });
+            rest.respond::<Request>(exchange, Response { groups, ..Default::default() });
         });
     });
 }

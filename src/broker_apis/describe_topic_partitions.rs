@@ -17,6 +17,7 @@ use protocol::{
     RequestFrame, Str,
 };
 
+use crate::image_queries::query;
 use crate::metadata;
 
 /// The page size, at most `max.request.partition.size.limit`.
@@ -35,16 +36,24 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeTopicPartitionsRequest = frame.body()?;
-    let mut response = DescribeTopicPartitionsResponse::default();
-    if let Some(view) = exchange.cx.view {
-        let left = limit(exchange, request.response_partition_limit);
-        fill(&mut response, &view.image, exchange.access(), &request, left);
-    }
-    for topic in response.topics.iter_mut().filter(|it| it.error_code != Resource::Topic.error()) {
-        let name = topic.name.as_deref().unwrap_or_default();
-        topic.topic_authorized_operations = exchange.access().operations(Resource::Topic, name);
-    }
-    exchange.respond::<DescribeTopicPartitionsRequest>(&response);
+    let left = limit(exchange, request.response_partition_limit);
+    query(
+        exchange,
+        frame,
+        request,
+        |_| 0,
+        move |image, access, request| {
+            let mut response = DescribeTopicPartitionsResponse::default();
+            fill(&mut response, image, access, request, left);
+            for topic in
+                response.topics.iter_mut().filter(|it| it.error_code != Resource::Topic.error())
+            {
+                let name = topic.name.as_deref().unwrap_or_default();
+                topic.topic_authorized_operations = access.operations(Resource::Topic, name);
+            }
+            response
+        },
+    );
     Ok(())
 }
 

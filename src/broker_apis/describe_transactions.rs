@@ -47,7 +47,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<Slices<S
         for state in &mut response.transaction_states {
             state.topics.retain(|it| access.allows(Describe, Topic, &it.topic));
         }
-        rest.respond::<DescribeTransactionsRequest>(exchange, &response);
+        rest.respond::<DescribeTransactionsRequest>(exchange, response);
     });
 }
 

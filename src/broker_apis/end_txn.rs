@@ -37,7 +37,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 
 fn respond(exchange: &mut Exchange<'_>, result: Result<Producer, ErrorCode>) {
     let (producer, code) = (result.unwrap_or(Producer::NONE), result.err().unwrap_or_default());
-    exchange.respond::<EndTxnRequest>(&EndTxnResponse {
+    exchange.respond::<EndTxnRequest>(EndTxnResponse {
         error_code: fencing_error(code, exchange.request().version, PRODUCER_FENCED_FIRST_VERSION),
         producer_id: producer.id.0,
         producer_epoch: producer.epoch.0,

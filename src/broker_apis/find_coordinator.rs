@@ -128,7 +128,7 @@ impl Lookup {
         Slices::start(exchange, keys, ENTRIES_PER_SLICE, self, |exchange, keys, mut rest| {
             rest.state.request.coordinator_keys = keys;
             let response = rest.state.find(exchange);
-            rest.respond::<FindCoordinatorRequest>(exchange, &response);
+            rest.respond::<FindCoordinatorRequest>(exchange, response);
         });
     }
 

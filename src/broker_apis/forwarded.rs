@@ -1,9 +1,10 @@
 //! Forwarding to the active controller, through this node's quorum shard.
 
+use acl::Access;
 use broker_shard::handlers::exchange::Exchange;
-use broker_shard::handlers::stages::next_stage;
+use broker_shard::handlers::exchange::offload::compute;
 use bytes::Bytes;
-use network::PeerResponse;
+use network::{ErrorTally, PeerResponse, RequestContext};
 use protocol::{DecodeError, RequestFrame};
 use shard_messages::typed::ToQuorum;
 
@@ -14,9 +15,14 @@ const ENTRY_BYTES: usize = 8;
 pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = ToQuorum((frame.clone(), exchange.caller()));
     exchange.send_and_wait(exchange.cx.setup.quorum, request, |exchange, response| {
-        // Counting its errors decodes it, and the image with its changes has just arrived.
-        let entries = response.as_ref().map_or(0, |frame| frame.len() / ENTRY_BYTES);
-        next_stage(exchange, entries, |it| it.respond_encoded(response));
+        let frame = match response {
+            Ok(frame) => frame,
+            Err(reason) => return exchange.close(Some(&reason)),
+        };
+        let RequestContext { api, version, .. } = *exchange.request();
+        let entries = frame.len() / ENTRY_BYTES;
+        let count = move |_: Access<'_>| (ErrorTally::of_frame(api.key, version, &frame), frame);
+        compute(exchange, entries, count, |it, (errors, frame)| it.respond_counted(&errors, frame));
     });
     Ok(())
 }

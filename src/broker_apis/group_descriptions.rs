@@ -54,7 +54,7 @@ pub(crate) fn describe_slice<D: Description>(
     }
     send_all(exchange, parts, move |exchange, replies| {
         groups.extend(replies.map(|group| authorize(exchange, group, rest.state.details)));
-        rest.respond::<D::Api>(exchange, &D::response(groups));
+        rest.respond::<D::Api>(exchange, D::response(groups));
     });
 }
 

@@ -1,12 +1,12 @@
 //! The classic group and offset APIs. Each group goes to the coordinator of its partition of the
 //! offsets topic.
 
-use acl::{Operation, Resource};
+use acl::{Access, Operation, Resource};
 use broker_replicas::topics::OFFSETS_TOPIC;
 use broker_shard::handlers::apis::Api;
-use broker_shard::handlers::audit::{self, Audit};
+use broker_shard::handlers::audit::{self, Audit, LeaveLog};
 use broker_shard::handlers::exchange::Exchange;
-use broker_shard::handlers::stages::next_stage;
+use broker_shard::handlers::exchange::offload::compute;
 use group::OffsetCommit;
 use network::{RequestError, descriptor};
 use protocol::list_groups_response::ListedGroup;
@@ -35,7 +35,7 @@ macro_rules! group_api {
             if exchange.denies(frame, Operation::$operation, Resource::Group, &group) {
                 return Ok(());
             }
-            send_to_group(exchange, &group, request, |it, reply| it.respond::<$request>(&reply));
+            send_to_group(exchange, &group, request, |it, reply| it.respond::<$request>(reply));
             Ok(())
         })
     };
@@ -95,27 +95,33 @@ fn leave(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decode
     if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
         return Ok(());
     }
-    audit_leave(exchange, frame, &request);
-    send_to_group(exchange, &group, request, |it, reply| it.respond::<LeaveGroupRequest>(&reply));
+    let log = LeaveLog::new(exchange);
+    let audit = move |_: Access<'_>| {
+        audit_leave(&log, &request);
+        request
+    };
+    compute(exchange, frame.decoded_elements(), audit, move |exchange, request| {
+        send_to_group(exchange, &group, request, |it, reply| {
+            it.respond::<LeaveGroupRequest>(reply)
+        });
+    });
     Ok(())
 }
 
 /// An administrator removes members with the same request that a consumer sends when it closes.
-fn audit_leave(exchange: &Exchange<'_>, frame: &RequestFrame, request: &LeaveGroupRequest) {
+fn audit_leave(log: &LeaveLog, request: &LeaveGroupRequest) {
     let group = &request.group_id;
     let members = request.members.iter().map(|it| (it.group_instance_id.as_ref(), &it.member_id));
     let members =
         members.chain([(None, &request.member_id)].into_iter().filter(|it| !it.1.is_empty()));
-    let changes = members.clone().map(|(instance, id)| {
+    let changes = &mut members.clone().map(|(instance, id)| {
         format!("remove member {:.255} from group {group:.255}", instance.unwrap_or(id))
     });
     // A member's id starts with its instance id, or else with its client id.
-    let client_id = frame.client_id.as_deref().unwrap_or_default();
-    match members.clone().all(|(instance, id)| id.starts_with(instance.map_or(client_id, |it| it)))
-    {
-        true => audit::log_departures(exchange, changes),
-        false => audit::log(exchange, changes),
-    }
+    let is_own = |(instance, id): (Option<&Str>, &Str)| {
+        id.starts_with(instance.map_or(log.client_id(), |it| it))
+    };
+    log.log(members.clone().all(is_own), changes);
 }
 
 fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
@@ -129,8 +135,8 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         audit_commit(exchange, &request);
     }
     let commit = OffsetCommit::new(request, &mut exchange.cx.mail.spares.groups.commits);
-    send_to_group(exchange, &group, commit.with_denied(denied), |exchange, response| {
-        exchange.respond::<OffsetCommitRequest>(&response);
+    send_to_group(exchange, &group, commit.with_denied(denied), |exchange, mut response| {
+        exchange.respond_and_keep::<OffsetCommitRequest>(&mut response);
         exchange.cx.mail.spares.groups.commits.recycle(response);
     });
     Ok(())
@@ -165,7 +171,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
         if !response.error_code.is_error() {
             response.topics.extend(denied);
         }
-        exchange.respond::<OffsetDeleteRequest>(&response);
+        exchange.respond::<OffsetDeleteRequest>(response);
     });
     Ok(())
 }
@@ -173,13 +179,16 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
 /// OffsetFetch, of one group or several.
 fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetFetchRequest = frame.body()?;
-    let state = request.require_stable;
-    let start = move |exchange: &mut Exchange<'_>| {
+    let (state, version) = (request.require_stable, frame.version);
+    let split = move |_: Access<'_>| {
         // Old versions, whose response has another form, name one group.
-        let groups = group::split_offset_fetch(request, exchange.request().version);
-        Slices::start(exchange, groups, ENTRIES_PER_SLICE, state, fetch_offsets_slice);
+        let mut groups = group::split_offset_fetch(request, version);
+        groups.iter_mut().for_each(group::remove_repeated_partitions);
+        groups
     };
-    next_stage(exchange, frame.decoded_elements(), start);
+    compute(exchange, frame.decoded_elements(), split, move |exchange, groups| {
+        Slices::start(exchange, groups, ENTRIES_PER_SLICE, state, fetch_offsets_slice);
+    });
     Ok(())
 }
 
@@ -189,8 +198,7 @@ fn fetch_offsets_slice(
     rest: Box<Slices<OffsetFetchRequestGroup, bool>>,
 ) {
     let require_stable = rest.state;
-    let parts = groups.into_iter().map(|mut group| {
-        group::remove_repeated_partitions(&mut group);
+    let parts = groups.into_iter().map(|group| {
         let (name, names_topics) = (group.group_id.clone(), group.topics.is_some());
         let request = FetchOffsets { group, require_stable };
         match exchange.access().check(Operation::Describe, Resource::Group, &name) {
@@ -208,11 +216,11 @@ fn fetch_offsets_slice(
             }
             group
         });
-        let response = group::join_offset_fetch(exchange.request().version, groups.collect());
-        let respond = move |exchange: &mut Exchange<'_>| {
-            rest.respond::<OffsetFetchRequest>(exchange, &response)
-        };
-        next_stage(exchange, entries, respond);
+        let (groups, version) = (groups.collect(), exchange.request().version);
+        let join = move |_: Access<'_>| group::join_offset_fetch(version, groups);
+        compute(exchange, entries, join, |it, response| {
+            rest.respond::<OffsetFetchRequest>(it, response)
+        });
     });
 }
 
@@ -273,7 +281,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSli
             group
         });
         let response = DescribeGroupsResponse { groups: groups.collect(), ..Default::default() };
-        rest.respond::<DescribeGroupsRequest>(exchange, &response);
+        rest.respond::<DescribeGroupsRequest>(exchange, response);
     });
 }
 
@@ -293,6 +301,6 @@ fn delete_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlice
     send_all(exchange, parts, |exchange, replies| {
         let results = replies.flat_map(|deleted| deleted.results);
         let response = DeleteGroupsResponse { results: results.collect(), ..Default::default() };
-        rest.respond::<DeleteGroupsRequest>(exchange, &response);
+        rest.respond::<DeleteGroupsRequest>(exchange, response);
     });
 }

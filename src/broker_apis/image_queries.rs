@@ -1,9 +1,12 @@
 //! APIs that only read the metadata image.
 
+use std::sync::Arc;
+
+use acl::Access;
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
-use broker_shard::handlers::stages::next_stage;
+use broker_shard::handlers::exchange::offload::compute;
 use metadata::Image;
 use network::{ErrorCodes, RequestError, descriptor};
 use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
@@ -14,6 +17,9 @@ use protocol::{
 };
 
 use crate::listing::respond_filtered;
+
+/// The work and the memory of listing an ACL, a quota, a credential or a token.
+const ELEMENTS_PER_ENTRY: usize = 4;
 
 pub(crate) const CLIENT_QUOTAS: Api = Api {
     audit: Audit::Exempt,
@@ -26,7 +32,7 @@ pub(crate) const CLIENT_QUOTAS: Api = Api {
 pub(crate) const SCRAM_CREDENTIALS: Api = Api {
     audit: Audit::Exempt,
     descriptor: descriptor!(ScramRequest, Local, Controller, [Describe on Cluster], scram_error),
-    handle: |exchange, frame| query(exchange, frame, Image::describe_scram_credentials),
+    handle: describe_scram_credentials,
 };
 
 pub(crate) const CONFIG_RESOURCES: Api = Api {
@@ -54,25 +60,46 @@ fn list_config_resources(
     Ok(())
 }
 
+/// Responds from the image alone. `stored` counts the image's entries that `respond` may visit.
+pub(crate) fn query<R: ErrorCodes>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+    request: R,
+    stored: fn(&Image) -> usize,
+    respond: impl FnOnce(&Image, Access<'_>, &R) -> R::Response + Send + 'static,
+) {
+    let view = exchange.cx.view.expect("there is an image before there are connections");
+    let image = Arc::clone(&view.image);
+    let elements = frame.decoded_elements() + stored(&image) * ELEMENTS_PER_ENTRY;
+    let work = move |access: Access<'_>| respond(&image, access, &request);
+    compute(exchange, elements, work, |exchange, response| exchange.respond::<R>(response));
+}
+
 fn describe_client_quotas(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
-    let image = exchange.cx.image.expect("there is an image before there are connections");
-    let response = image.describe_client_quotas(&frame.body()?);
-    let entries = response.entries.as_ref().map_or(0, Vec::len);
-    let respond = move |it: &mut Exchange<'_>| it.respond::<DescribeClientQuotasRequest>(&response);
-    next_stage(exchange, entries, respond);
+    query(
+        exchange,
+        frame,
+        frame.body()?,
+        |it| it.quotas().len(),
+        |image, _, request| image.describe_client_quotas(request),
+    );
     Ok(())
 }
 
-fn query<R: ErrorCodes>(
+fn describe_scram_credentials(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
-    response: impl FnOnce(&Image, &R) -> R::Response,
 ) -> Result<(), DecodeError> {
-    let image = exchange.cx.image.expect("there is an image before there are connections");
-    exchange.respond::<R>(&response(image, &frame.body()?));
+    query(
+        exchange,
+        frame,
+        frame.body()?,
+        |it| it.credentials().len(),
+        |image, _, request| image.describe_scram_credentials(request),
+    );
     Ok(())
 }
 

@@ -86,7 +86,7 @@ fn respond(exchange: &mut Exchange<'_>, result: Result<Producer, ErrorCode>) {
     {
         counts[Counter::ProducerIds] += 1;
     }
-    exchange.respond::<InitProducerIdRequest>(&response(exchange.request().version, result));
+    exchange.respond::<InitProducerIdRequest>(response(exchange.request().version, result));
 }
 
 fn response(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {

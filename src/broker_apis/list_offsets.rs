@@ -72,7 +72,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 },
             );
             let response = ListOffsetsResponse { topics, ..Default::default() };
-            exchange.respond::<ListOffsetsRequest>(&response);
+            exchange.respond::<ListOffsetsRequest>(response);
         },
     );
     Ok(())

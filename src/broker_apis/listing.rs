@@ -82,7 +82,7 @@ pub(crate) fn respond_filtered<R: ErrorCodes, T: Structure + 'static>(
 ) {
     if fits_one_turn(exchange, array(&mut response).len()) {
         array(&mut response).retain(is_visible);
-        return exchange.respond::<R>(&response);
+        return exchange.respond::<R>(response);
     }
     let mut entries = std::mem::take(array(&mut response)).into_iter();
     respond::<R, T>(exchange, response, array, move |_, slice| {

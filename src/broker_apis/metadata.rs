@@ -13,6 +13,7 @@ use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{
@@ -59,57 +60,74 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = exchange.access().cluster_operations();
     }
-    let remaining = request.topics.as_ref().map_or(Remaining::After("".into()), |requested| {
-        let mut entries = requested_topics(&view.image, exchange.access(), requested);
-        if request.allow_auto_topic_creation && exchange.config().simple.auto_create_topics_enable {
-            create_missing(exchange, frame, &mut entries);
-        }
-        Remaining::Requested(entries.into_iter())
-    });
     let is_alive = |id: &i32| view.image.broker(NodeId(*id)).is_some_and(|broker| !broker.fenced);
     let mut topics = Topics {
         image: Arc::clone(&view.image),
-        remaining,
+        remaining: Remaining::After("".into()),
         unfinished: None,
         reachable: response.brokers.iter().map(|broker| broker.node_id).filter(is_alive).collect(),
         withheld,
         version: frame.version,
         includes_operations: request.include_topic_authorized_operations,
     };
+    let Some(requested) = request.topics else {
+        respond(exchange, response, topics);
+        return Ok(());
+    };
+    let creates =
+        request.allow_auto_topic_creation && exchange.config().simple.auto_create_topics_enable;
+    let find = move |access: Access<'_>| {
+        let mut entries = requested_topics(&topics.image, access, &requested);
+        let missing = creates.then(|| creatable(access, &mut entries));
+        topics.remaining = Remaining::Requested(entries.into_iter());
+        (topics, missing)
+    };
+    compute(exchange, frame.decoded_elements(), find, |exchange, (topics, missing)| {
+        missing.into_iter().for_each(|names| create_missing(exchange, names));
+        respond(exchange, response, topics);
+    });
+    Ok(())
+}
+
+fn respond(exchange: &mut Exchange<'_>, mut response: MetadataResponse, mut topics: Topics) {
     let rows = topics.rows();
     if listing::fits_one_turn(exchange, rows) {
         response.topics = topics.describe_all(exchange.access());
-        exchange.respond::<MetadataRequest>(&response);
+        exchange.respond::<MetadataRequest>(response);
     } else {
         // Other requests are admitted while the response grows.
         exchange.count_partitions(rows / ROWS_PER_ELEMENT);
         let fill = move |it: &mut Exchange<'_>, slice: &mut listing::Slice| topics.fill(it, slice);
         listing::respond::<MetadataRequest, _>(exchange, response, |it| &mut it.topics, fill);
     }
-    Ok(())
 }
 
-/// Starts to create the missing topics, and fails those that the client may not create. The
-/// response does not wait for the controller. A topic that a policy refuses stays unknown, as in
-/// Kafka: after any other code, a Java consumer stops asking for the topic.
-fn create_missing(exchange: &mut Exchange<'_>, frame: &RequestFrame, entries: &mut [Entry]) {
+/// The missing topics that the client may create. Fails the other missing ones.
+fn creatable(access: Access<'_>, entries: &mut [Entry]) -> Vec<Str> {
     let mut missing = Vec::new();
     for entry in entries {
         if let Entry::Failed(topic) = entry
             && topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             && let Some(name) = &topic.name
         {
-            if !controller::may_create_topic(exchange.access(), name) {
-                topic.error_code = Resource::Topic.error();
-                continue;
-            }
-            let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, name);
-            if refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono) {
-                missing.push(&**name);
+            match controller::may_create_topic(access, name) {
+                true => missing.push(name.clone()),
+                false => topic.error_code = Resource::Topic.error(),
             }
         }
     }
-    exchange.auto_create(exchange.caller(), frame.client_id.as_deref(), missing);
+    missing
+}
+
+/// Starts to create topics. The response does not wait for the controller. A topic that a policy
+/// refuses stays unknown, as in Kafka: after any other code, a Java consumer stops asking for it.
+fn create_missing(exchange: &mut Exchange<'_>, mut names: Vec<Str>) {
+    names.retain(|name| {
+        let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, name);
+        refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono)
+    });
+    let client_id = exchange.request().client.id.clone();
+    exchange.auto_create(exchange.caller(), client_id.as_deref(), names.iter().map(|it| &**it));
 }
 
 fn decoded(frame: &RequestFrame) -> Result<MetadataRequest, DecodeError> {

@@ -43,11 +43,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             (requested.partition, part.map_err(Err))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(row, |topic, partitions| {
-                OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }
+            outcomes.respond::<OffsetForLeaderEpochRequest>(exchange, |outcomes| {
+                let topics = outcomes.into_topics(row, |topic, partitions| {
+                    OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }
+                });
+                OffsetForLeaderEpochResponse { topics, ..Default::default() }
             });
-            let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
-            exchange.respond::<OffsetForLeaderEpochRequest>(&response);
         },
     );
     Ok(())

@@ -49,7 +49,7 @@ fn handle<R: StateApi + ErrorCodes>(
 ) -> Result<(), DecodeError> {
     let request: R = frame.body()?;
     let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
-    let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(&R::from_rows(rows));
+    let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(R::from_rows(rows));
     run_slice(exchange, operations.into_iter(), Vec::new(), respond);
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! ShareGroupHeartbeat, ShareGroupDescribe, AlterShareGroupOffsets and DeleteShareGroupOffsets
 //! (KIP-932).
 
-use acl::{Operation, Resource};
+use acl::{Access, Operation, Resource};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use group::GroupRequest;
 use network::descriptor;
 use protocol::alter_share_group_offsets_response::{
@@ -15,10 +16,11 @@ use protocol::share_group_describe_response::DescribedGroup;
 use protocol::{
     AlterShareGroupOffsetsRequest, DecodeError, DeleteShareGroupOffsetsRequest, ErrorCode,
     RequestFrame, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatRequest, Str,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, Str,
 };
 use shard_messages::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 
+use crate::consumer_groups::check_subscription;
 use crate::group_descriptions::{Description, describe_error, describe_slice};
 use crate::group_lists::{Details, for_each_slice};
 use crate::group_routing::send_to_group;
@@ -71,19 +73,24 @@ pub(crate) fn check_group(
 }
 
 fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
-    let request: ShareGroupHeartbeatRequest = frame.body()?;
+    let mut request: ShareGroupHeartbeatRequest = frame.body()?;
     let group = request.group_id.clone();
-    let allowed = check_group(exchange, Operation::Read, &group).and_then(|()| {
-        let (access, mut topics) =
-            (exchange.access(), request.subscribed_topic_names.iter().flatten());
-        topics.try_for_each(|name| access.check(Operation::Describe, Resource::Topic, name))
-    });
-    if let Err(code) = allowed {
+    if let Err(code) = check_group(exchange, Operation::Read, &group) {
         exchange.fail(frame, code, None);
         return Ok(());
     }
-    send_to_group(exchange, &group, ToShareGroup(request), |exchange, response| {
-        exchange.respond::<ShareGroupHeartbeatRequest>(&response);
+    let check = move |access: Access<'_>| {
+        check_subscription(access, &mut request.subscribed_topic_names).map(|()| request)
+    };
+    compute(exchange, frame.decoded_elements(), check, move |exchange, checked| {
+        let respond =
+            |it: &mut Exchange<'_>, response| it.respond::<ShareGroupHeartbeatRequest>(response);
+        match checked {
+            Ok(request) => send_to_group(exchange, &group, ToShareGroup(request), respond),
+            Err(error_code) => {
+                respond(exchange, ShareGroupHeartbeatResponse { error_code, ..Default::default() })
+            }
+        }
     });
     Ok(())
 }
@@ -157,7 +164,7 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
-        exchange.respond::<AlterShareGroupOffsetsRequest>(&response);
+        exchange.respond::<AlterShareGroupOffsetsRequest>(response);
     });
     Ok(())
 }
@@ -181,7 +188,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
-        exchange.respond::<DeleteShareGroupOffsetsRequest>(&response);
+        exchange.respond::<DeleteShareGroupOffsetsRequest>(response);
     });
     Ok(())
 }

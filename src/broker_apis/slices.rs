@@ -47,16 +47,16 @@ impl<T: 'static, S: 'static> Slices<T, S> {
     pub(crate) fn respond<R: ErrorCodes<Response: Default>>(
         self: Box<Self>,
         exchange: &mut Exchange<'_>,
-        response: &R::Response,
+        response: R::Response,
     ) {
         if self.remaining.len() == 0 && self.results.encoded.is_empty() {
             return exchange.respond::<R>(response);
         }
-        exchange.count_errors::<R>(response);
+        exchange.count_errors::<R>(&response);
         let RequestContext { correlation_id, version, .. } = *exchange.request();
         let encode = |it: &R::Response| encode_response::<R>(correlation_id, version, it);
         let empty = self.results.frame.is_none().then(|| encode(&R::Response::default()));
-        self.add(exchange, (empty, encode(response)));
+        self.add(exchange, (empty, encode(&response)));
     }
 
     fn add(mut self: Box<Self>, exchange: &mut Exchange<'_>, frames: Frames) {

@@ -66,7 +66,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
         if let Some(topics) = missing_topics {
             create_topics(exchange, client_id.as_deref(), &topics, &mut response);
         }
-        exchange.respond::<StreamsGroupHeartbeatRequest>(&response);
+        exchange.respond::<StreamsGroupHeartbeatRequest>(response);
     });
     Ok(())
 }

@@ -239,8 +239,7 @@ fn sliced<R: protocol::Request>(version: i16, request: &R) -> R::Response {
         harness.fixture.replay(record);
     }
     harness.send(version, request);
-    // OffsetFetch merges repeated groups in a stage of its own.
-    for _ in 0..if R::API_KEY == protocol::ApiKey::OffsetFetch { 4 } else { 2 } {
+    for _ in 0..2 {
         assert!(harness.fixture.effects.is_empty(), "{} takes a turn per slice", R::API_KEY);
         harness.fixture.advance(Duration::from_millis(1));
         harness.turn(Handlers::on_time);
@@ -287,19 +286,21 @@ fn a_long_list_of_groups_is_served_in_slices_in_every_version() {
 }
 
 #[test]
-fn a_large_response_of_the_controller_is_sent_in_a_later_turn_than_it_arrives() {
+fn a_large_response_of_the_controller_is_decoded_on_another_thread() {
     use protocol::{DeleteTopicsRequest, DeleteTopicsResponse};
-    for (topics, turns) in [(1, 0), (2_000, 2)] {
+    for (topics, computations) in [(1, 0), (30_000, 1)] {
         let mut harness = Harness::new();
         harness.send(5, &DeleteTopicsRequest::default());
         let responses = vec![Default::default(); topics];
         let response = DeleteTopicsResponse { responses, ..Default::default() };
         let frame = protocol::encode_response::<DeleteTopicsRequest>(1, 5, &response).unwrap();
         harness.reply(Reply::Quorum(QuorumReply::Api(Ok(frame.into_bytes())).into()));
-        for _ in 0..turns {
-            assert!(harness.fixture.effects.is_empty());
-            harness.fixture.advance(Duration::from_millis(1));
-            harness.turn(Handlers::on_time);
+        for _ in 0..computations {
+            let Some(Effect::Compute(work)) = harness.fixture.effects.drain().next() else {
+                panic!()
+            };
+            let io_api::Event::<()>::Computed { token, result } = work.run() else { panic!() };
+            harness.turn(|handlers, cx, node| handlers.on_computed(cx, node, token, result));
         }
         assert_eq!(harness.response::<DeleteTopicsRequest>(), response);
     }

@@ -48,7 +48,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     send_to_group(exchange, &group, (commit, transaction), move |exchange, reply| {
         let response = response(exchange.request().version, &reply, &denied);
         exchange.cx.mail.spares.groups.commits.recycle(reply);
-        exchange.respond::<TxnOffsetCommitRequest>(&response);
+        exchange.respond::<TxnOffsetCommitRequest>(response);
     });
     Ok(())
 }

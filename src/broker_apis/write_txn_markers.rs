@@ -39,8 +39,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             (index, route.map(|(key, owner)| (owner, (key, *marker))))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(row, |topic, rows| (topic, rows));
-            exchange.respond::<WriteTxnMarkersRequest>(&response(topics));
+            outcomes.respond::<WriteTxnMarkersRequest>(exchange, |outcomes| {
+                let topics = outcomes.into_topics(row, |topic, rows| (topic, rows));
+                response(topics)
+            });
         },
     );
     Ok(())

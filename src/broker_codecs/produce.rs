@@ -69,6 +69,33 @@ impl Produce {
         Ok(())
     }
 
+    /// Splits it into consecutive requests of about `elements_max` topics and partitions.
+    #[cold]
+    pub fn into_pieces(self, elements_max: usize) -> Vec<Self> {
+        let Self { transactional_id, acks, timeout_ms, topics, names, partitions } = self;
+        let empty = || Self {
+            transactional_id: transactional_id.clone(),
+            acks,
+            timeout_ms,
+            ..Self::default()
+        };
+        let (mut pieces, mut piece, mut partitions) = (Vec::new(), empty(), partitions.into_iter());
+        for topic in &topics {
+            let mut left = Some(topic.partition_count);
+            while let Some(rest) = left {
+                if piece.topics.len() + piece.partitions.len() >= elements_max {
+                    pieces.push(std::mem::replace(&mut piece, empty()));
+                }
+                let count = rest.min(elements_max - piece.topics.len() - piece.partitions.len());
+                piece.add_topic(topic.name(&names), topic.id, count);
+                piece.partitions.extend(partitions.by_ref().take(count));
+                left = Some(rest - count).filter(|it| *it > 0);
+            }
+        }
+        pieces.push(piece);
+        pieces
+    }
+
     /// Empties it for the next request.
     #[inline]
     pub fn reset(&mut self) {

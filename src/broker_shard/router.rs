@@ -180,6 +180,10 @@ impl Router {
             }
             Event::File { .. } => unreachable!("the shard passes it to `on_file`"),
             Event::Remote(event) => self.on_remote(cx.now.mono, *event),
+            Event::Computed { token, result } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_computed(cx, node, token, result);
+            }
             Event::Mesh { from, message } => self.on_message(cx, from, message),
             Event::WakeUp => self.on_time(cx),
             Event::Stop => {
@@ -203,9 +207,10 @@ impl Router {
             Event::Mesh {
                 message: Message::Request { body: Request::Connections(_), .. }, ..
             } => {}
-            Event::Received { .. } | Event::Sent { .. } | Event::Mesh { .. } => {
-                time.count_request_event()
-            }
+            Event::Received { .. }
+            | Event::Sent { .. }
+            | Event::Mesh { .. }
+            | Event::Computed { .. } => time.count_request_event(),
             Event::WakeUp if self.replicas.is_validating() => time.count_request_event(),
             _ => {}
         }

@@ -51,9 +51,9 @@ impl Counts {
     }
 
     /// Counts an error.
-    pub fn add_error(&mut self, code: ErrorCode) {
-        self[Counter::Errors] += 1;
-        self.errors.add(code.0, 1);
+    pub fn add_error(&mut self, code: ErrorCode, times: u64) {
+        self[Counter::Errors] += times;
+        self.errors.add(code.0, times);
     }
 
     pub(crate) fn add(&mut self, other: &Self) {

@@ -282,7 +282,7 @@ fn requests_and_pages_match_their_stored_bytes() {
         (Counter::UnknownRackBytes, 11),
     ]);
     counts.add_request(ApiKey::Metadata, 2);
-    counts.add_error(ErrorCode(29));
+    counts.add_error(ErrorCode(29), 1);
     let [principal, host, example_id] = ["p", "h", "x"].map(|it| Some(it.to_owned()));
     let (pattern, software) = (None, vec!["s".to_owned()]);
     let row = Row { principal, pattern, host, example_id, has_several_ids: true, software, counts };

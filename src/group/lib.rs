@@ -36,6 +36,7 @@ pub use message::{
     CommitSpares, GroupEnvelope, GroupReply, GroupRequest, OffsetCommit, OffsetTransaction,
     ShareReply, ShareRequest, StateRequests, StateResponses, StreamsHeartbeatReply,
 };
+pub use partitions::sort_names;
 pub use placement::{
     by_partition, coordinator_partition, join_offset_fetch, remove_repeated_partitions,
     split_offset_fetch,

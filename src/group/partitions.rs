@@ -13,9 +13,19 @@ pub(crate) fn topic_names(names: &[Str]) -> TopicNames {
     sorted_names(names.iter()).into_iter().map(own).collect()
 }
 
+/// Sorts a subscription and removes repeated names, which saves its coordinator that work.
+pub fn sort_names(names: &mut Vec<Str>) {
+    if !names.is_sorted_by(|left, right| left < right) {
+        *names = sorted_names(names.iter()).into_iter().cloned().collect();
+    }
+}
+
 /// The distinct names in order.
 pub(crate) fn sorted_names<'a>(names: impl Iterator<Item = &'a Str>) -> Vec<&'a Str> {
     let names = Vec::from_iter(names);
+    if names.is_sorted_by(|left, right| left < right) {
+        return names;
+    }
     let order = order_of(&Vec::from_iter(names.iter().map(|name| &name.as_bytes()[..])));
     order.into_iter().filter(|(index, first)| index == first).map(|it| names[it.0]).collect()
 }

@@ -91,7 +91,7 @@ impl Activity {
             && let Some(counts) = clients.counts(now, &mut self.handle)
         {
             match failure {
-                Failure::Login => counts.add_error(ErrorCode::SASL_AUTHENTICATION_FAILED),
+                Failure::Login => counts.add_error(ErrorCode::SASL_AUTHENTICATION_FAILED, 1),
                 Failure::Other => counts[Counter::Errors] += 1,
             }
         }

@@ -89,6 +89,8 @@ struct InFlight {
     claim: Claim,
     /// Whether the connection's next request ends it.
     is_open_ended: bool,
+    /// Whether it stays pending when the socket closes.
+    outlives_socket: bool,
     /// The request after it waits while this many are in flight.
     depth: u16,
     /// Set once the request is answered; without parts for `acks=0`.
@@ -439,7 +441,14 @@ impl Connection {
     #[inline]
     pub(crate) fn started(&mut self, request: Token, claim: Claim) {
         let (is_open_ended, depth, response) = (false, u16::MAX, None);
-        self.in_flight.push_back(InFlight { request, claim, is_open_ended, depth, response });
+        self.in_flight.push_back(InFlight {
+            request,
+            claim,
+            is_open_ended,
+            outlives_socket: false,
+            depth,
+            response,
+        });
         self.in_flight_bytes += claim.length;
         self.started_in_turn += 1;
         if matches!(claim.account.class, Class::Produce | Class::Fetch) {
@@ -449,6 +458,12 @@ impl Connection {
             // A consumer's fetch session is on this shard, even if the connection also produces.
             self.locality.pin();
         }
+    }
+
+    /// Keeps a request in flight when the socket closes.
+    pub(crate) fn let_outlive_socket(&mut self, request: Token) {
+        let own = self.in_flight.iter_mut().filter(|it| it.request == request);
+        own.for_each(|it| it.outlives_socket = true);
     }
 
     /// Makes the next request wait while `depth` are in flight.
@@ -686,7 +701,7 @@ impl Connection {
     }
 
     /// The socket is gone. Keeps the buffered frames that `keep` selects, releases all other
-    /// memory, and returns the requests that were not answered.
+    /// memory, and returns the unanswered requests that end with it.
     pub(crate) fn closed(
         &mut self,
         now: Instant,
@@ -705,8 +720,9 @@ impl Connection {
         self.count_blocked_time(now);
         self.resumed_at = now;
         let mut unanswered = Vec::new();
-        for slot in self.in_flight.drain(..) {
+        for slot in std::mem::take(&mut self.in_flight) {
             match slot.response {
+                None if slot.outlives_socket => self.in_flight.push_back(slot),
                 Some((_, mut unsent)) => {
                     unsent.delivery.queued = now;
                     self.unsent.push_back(unsent);
@@ -720,7 +736,8 @@ impl Connection {
         }
         self.outbox.clear();
         self.activity.fetch_counter = None;
-        (self.in_flight_bytes, self.unsent_bytes, self.muted) = (0, 0, None);
+        self.in_flight_bytes = self.in_flight.iter().map(|it| it.claim.length).sum();
+        (self.unsent_bytes, self.muted) = (0, None);
         self.stage = Stage::Draining;
         unanswered
     }

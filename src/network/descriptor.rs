@@ -45,6 +45,7 @@ macro_rules! descriptor {
             $crate::Routing::$routing,
             $crate::Class::$class,
             $crate::descriptor!(@rule $permissions),
+            protocol::RequestFrame::prepare::<$request>,
             |frame, error| error.encode::<$request>(frame, $error_response),
         )
     };
@@ -61,6 +62,8 @@ pub struct ApiDescriptor {
     pub class: Class,
     /// What a principal needs on each resource that a request names.
     pub authorization: &'static [Permission],
+    /// [`RequestFrame::prepare`] for its requests.
+    pub prepare: fn(&RequestFrame, usize) -> bool,
     pub(crate) decodes_in_place: bool,
     node_class: Option<Class>,
     response_bytes: usize,
@@ -102,6 +105,7 @@ impl ApiDescriptor {
         routing: Routing,
         class: Class,
         authorization: &'static [Permission],
+        prepare: fn(&RequestFrame, usize) -> bool,
         encode_error: EncodeError,
     ) -> Self {
         let (node_class, response_bytes) = (None, 0);
@@ -110,6 +114,7 @@ impl ApiDescriptor {
             routing,
             class,
             authorization,
+            prepare,
             decodes_in_place: false,
             node_class,
             response_bytes,

@@ -31,6 +31,11 @@ pub(crate) fn outlives_connection(index: usize, frame: &Bytes) -> bool {
     }
 }
 
+/// Whether a request that has started, but not yet taken effect, continues after a disconnect.
+pub(crate) fn continues_after_disconnect(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Produce | ApiKey::OffsetCommit | ApiKey::LeaveGroup)
+}
+
 #[cfg(test)]
 mod tests {
     use protocol::{JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, Request};

@@ -1,5 +1,6 @@
 //! Where the error codes are in each API's response (`AbstractResponse.errorCounts`).
 
+use bytes::Bytes;
 use protocol::{ApiKey, ErrorCode, Request};
 
 use crate::peer_response::PeerResponse;
@@ -44,6 +45,35 @@ type Decoder = fn(&PeerResponse, &mut dyn FnMut(ErrorCode));
 pub(crate) fn visit_encoded(response: &PeerResponse, visit: &mut dyn FnMut(ErrorCode)) {
     if let Some((_, decode)) = DECODERS.iter().find(|(key, _)| *key == response.api_key) {
         decode(response, visit);
+    }
+}
+
+/// How often a response has each error. Any thread can count that.
+#[derive(Debug, Default)]
+pub struct ErrorTally(pub(crate) Vec<(ErrorCode, u64)>);
+
+impl ErrorTally {
+    /// The errors of a response.
+    pub fn of<R: ErrorCodes>(response: &R::Response) -> Self {
+        let mut tally = Self::default();
+        R::visit_error_codes(response, &mut |code| tally.add(code));
+        tally
+    }
+
+    /// The errors of a length-prefixed response, which it decodes.
+    pub fn of_frame(api: ApiKey, version: i16, frame: &Bytes) -> Self {
+        let mut tally = Self::default();
+        if let Ok(response) = PeerResponse::of_frame(api, version, frame) {
+            visit_encoded(&response, &mut |code| tally.add(code));
+        }
+        tally
+    }
+
+    fn add(&mut self, code: ErrorCode) {
+        match self.0.iter_mut().find(|(other, _)| *other == code) {
+            Some((_, times)) => *times += 1,
+            None => self.0.extend(code.is_error().then_some((code, 1))),
+        }
     }
 }
 

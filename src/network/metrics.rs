@@ -136,7 +136,7 @@ impl RequestMetrics {
 
     /// Counts one error code of the response.
     #[inline]
-    pub(crate) fn count_error(&mut self, trace: Token, code: ErrorCode) {
+    pub(crate) fn count_error(&mut self, trace: Token, code: ErrorCode, times: u64) {
         if !code.is_error() {
             return;
         }
@@ -147,8 +147,8 @@ impl RequestMetrics {
         let kind = trace.kind;
         let errors = &mut self.api(kind).errors;
         match errors.binary_search_by_key(&code, |(code, _)| *code) {
-            Ok(index) => errors[index].1 += 1,
-            Err(index) => errors.insert(index, (code, 1)),
+            Ok(index) => errors[index].1 += times,
+            Err(index) => errors.insert(index, (code, times)),
         }
     }
 

@@ -5,6 +5,7 @@
 
 mod brokers;
 mod clients;
+mod computing;
 mod dismissal;
 mod open_ended;
 mod opening;
@@ -38,6 +39,7 @@ use crate::connection::{Claim, Connection, Poll, Stage};
 use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
 use crate::disconnect::outlives_connection;
+use crate::error_codes::ErrorTally;
 use crate::limits::Limits;
 use crate::locality::{ConnectionWork, Crowding, Route, Source, Traffic};
 use crate::log_limits::LogLimits;
@@ -635,9 +637,15 @@ impl<S: Default> Server<S> {
     /// Sends a response of the controller, and mutes the connection for its throttle time.
     pub fn respond_throttled(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
         let context = self.context(request)?;
+        self.count_tally(request, &ErrorTally::of_frame(context.api.key, context.version, &frame));
+        self.respond_counted(now, request, frame)
+    }
+
+    /// The same for a response whose errors the caller has counted.
+    pub fn respond_counted(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
+        let context = self.context(request)?;
         let throttle = context.api.throttle_time(context.version, &frame);
         let mut parts = vec![Part::Bytes(frame)];
-        self.count_encoded_errors(request, &parts);
         if self.apply_quotas(now, request, &mut parts) < throttle {
             let throttle = Throttle { quota: None, time: throttle };
             self.mute(now, self.requests.get(request)?.connection, throttle);

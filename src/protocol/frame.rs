@@ -1,6 +1,8 @@
 //! The length prefixes and headers of requests and responses.
 
+use std::any::Any;
 use std::cell::Cell;
+use std::fmt;
 
 use base::wire::{DecodeError, EncodeError, Encoded, Message, Reader, Str, Writer};
 use bytes::Bytes;
@@ -32,6 +34,23 @@ pub struct RequestFrame {
     pub client_id: Option<Str>,
     body: Reader,
     decoded: Cell<usize>,
+    prepared: Prepared,
+}
+
+/// The result of [`RequestFrame::prepare`]. A clone of the frame decodes its body again.
+#[derive(Default)]
+struct Prepared(Cell<Option<Box<dyn Any + Send>>>);
+
+impl Clone for Prepared {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl fmt::Debug for Prepared {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("..")
+    }
 }
 
 impl RequestFrame {
@@ -52,7 +71,7 @@ impl RequestFrame {
     /// As [`Self::decode`].
     #[inline]
     pub fn decode_from(frame: Bytes, last_id: Option<&Str>) -> Result<Self, DecodeError> {
-        let decoded = Cell::new(0);
+        let (decoded, prepared) = Default::default();
         let mut body = Reader::new(frame);
         let (api_code, version) = (body.i16()?, body.i16()?);
         let api_key = ApiKey::from_code(api_code);
@@ -68,6 +87,7 @@ impl RequestFrame {
                 client_id,
                 body,
                 decoded,
+                prepared,
             });
         };
         let correlation_id = body.i32()?;
@@ -82,7 +102,7 @@ impl RequestFrame {
         }
         let elements = body.remaining() / BYTES_PER_ELEMENT;
         body.limit_elements(elements.clamp(CLIENT_ELEMENTS_MAX, ELEMENTS_MAX));
-        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
+        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded, prepared })
     }
 
     /// Wraps an internal request as if a client had sent it.
@@ -98,9 +118,9 @@ impl RequestFrame {
         let mut body = Writer::with_capacity(0);
         request.encode(&mut body, version);
         let body = Reader::new(body.into_bytes()?);
-        let decoded = Cell::new(0);
+        let (decoded, prepared) = Default::default();
         let (api_code, api_key) = (R::API_KEY.code(), Some(R::API_KEY));
-        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
+        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded, prepared })
     }
 
     /// Whether the API exists and has the version.
@@ -137,10 +157,45 @@ impl RequestFrame {
     /// If the frame is of another API.
     pub fn body<R: Request>(&self) -> Result<R, DecodeError> {
         assert_eq!(self.api_key, Some(R::API_KEY), "the request type must match the API key");
+        if let Some(prepared) = self.prepared.0.take() {
+            return *prepared.downcast().expect("an API has one request type");
+        }
         let mut body = self.body.clone();
         let request = R::decode(&mut body, self.version);
         self.decoded.set(self.body.elements_left() - body.elements_left());
         request
+    }
+
+    /// Decodes the body for the next call of [`Self::body`], which may be on another thread.
+    /// Returns false instead if it has over `elements_max` elements.
+    pub fn prepare<R: Request>(&self, elements_max: usize) -> bool {
+        let Some(result) = self.decode_within(elements_max, Self::body::<R>) else { return false };
+        self.prepared.0.set(Some(Box::new(result)));
+        true
+    }
+
+    /// Calls `decode`, but stops it and returns `None` once it exceeds `elements_max` elements.
+    #[inline]
+    pub fn decode_within<T>(
+        &self,
+        elements_max: usize,
+        decode: impl FnOnce(&Self) -> Result<T, DecodeError>,
+    ) -> Option<Result<T, DecodeError>> {
+        let limited = (self.elements_bound() > elements_max).then(|| {
+            let mut limited = self.clone();
+            limited.body.limit_elements(elements_max);
+            limited
+        });
+        let result = decode(limited.as_ref().unwrap_or(self));
+        let Some(limited) = limited else { return Some(result) };
+        self.decoded.set(limited.decoded.get());
+        (!matches!(result, Err(DecodeError::TooManyElements))).then_some(result)
+    }
+
+    /// The most array elements and tagged fields that the body can have.
+    #[inline]
+    pub fn elements_bound(&self) -> usize {
+        self.body.remaining().min(self.body.elements_left())
     }
 
     /// Reads the body with another decoder, which returns its count of elements if it succeeds.
@@ -155,7 +210,13 @@ impl RequestFrame {
         let mut body = Reader::new(Bytes::copy_from_slice(&self.body.clone().rest()));
         body.limit_elements(self.body.elements_left());
         let client_id = self.client_id.as_deref().map(Str::from);
-        Self { body, client_id, decoded: self.decoded.clone(), ..*self }
+        Self {
+            body,
+            client_id,
+            decoded: self.decoded.clone(),
+            prepared: Prepared::default(),
+            ..*self
+        }
     }
 
     /// How many array elements and tagged fields [`RequestFrame::body`] has read.

@@ -192,6 +192,7 @@ impl Quorum {
                 self.listeners.accepted(now, token, socket, peer, effects);
             }
             Event::Remote(_) => unreachable!("only data shards use the object store"),
+            Event::Computed { .. } => unreachable!("only data shards start computations"),
             Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer, is_handshaking } => {
                 self.listeners.opened(now, socket, listener, peer, is_handshaking);

@@ -49,13 +49,12 @@ mod tests {
 
     use super::*;
     use crate::open_files::OpenFiles;
-    use crate::resolver::Lookups;
 
     #[test]
     fn only_shortages_are_retried_and_only_while_the_node_runs() {
-        let (pool, lookups) = Lookups::start().unwrap();
+        let pool = Shared::start_helpers(1).unwrap();
         let open_files = OpenFiles::new(100, 1, pool.queue(0));
-        let shared = Shared::new(Vec::new(), 1, open_files, lookups, SharedMemory::new(0)).unwrap();
+        let shared = Shared::new(Vec::new(), 1, open_files, &pool, SharedMemory::new(0)).unwrap();
         let last_error = || {
             use Errno as E;
             let errors = [E::NOMEM, E::AGAIN, E::CANCELED, E::MFILE, E::NFILE, E::IO, E::NOSPC];

@@ -121,6 +121,9 @@ pub enum EncodeError {
         /// The field's length.
         bytes: usize,
     },
+    /// The arrays have at least this many elements, which exceeds the writer's limit.
+    #[error("{0} elements exceed the limit")]
+    TooManyElements(usize),
     /// Unknown tagged fields are not in ascending order, or one has the tag of a known field.
     #[error("the unknown tagged field {0} is out of order")]
     TagOutOfOrder(u32),

@@ -22,14 +22,14 @@ pub trait Structure: Default {
 
     /// Writes the elements of an array.
     fn write_elements(elements: &[Self], writer: &mut Writer, version: i16) {
-        for element in elements {
+        for element in writer.admit(elements) {
             element.write_fields(writer, version);
         }
     }
 }
 
 /// A message that is generated from a schema.
-pub trait Message: Structure {
+pub trait Message: Structure + Send + 'static {
     /// The name in the schema.
     const NAME: &'static str;
     /// The versions that exist.

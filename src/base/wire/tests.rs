@@ -185,3 +185,14 @@ fn a_decoder_keeps_its_first_error_and_reads_no_further() {
     decoder.i32(&mut number);
     assert_eq!((number, decoder.finish()), (1, Err(DecodeError::Null { field: "a" })));
 }
+
+#[test]
+fn a_writer_skips_and_counts_the_arrays_beyond_its_limit() {
+    let mut writer = Writer::default();
+    writer.limit_elements(3);
+    writer.i8_elements(&[1, 2, 3]);
+    assert_eq!(writer.error(), None);
+    writer.i32_elements(&[0; 100]);
+    writer.string_elements(&["a".into()], true, "Names");
+    assert_eq!((writer.len(), writer.error()), (3, Some(EncodeError::TooManyElements(101))));
+}

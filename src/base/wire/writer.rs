@@ -74,6 +74,8 @@ pub struct Writer {
     buffered_bytes_max: usize,
     buffered_bytes: usize,
     uncopied_bytes: usize,
+    /// Array elements that may still be written.
+    elements_left: usize,
     error: Option<EncodeError>,
 }
 
@@ -97,7 +99,7 @@ macro_rules! array_of {
     ($name:ident, $type:ty, $element:ident) => {
         #[doc = concat!("Writes the elements of an array of `", stringify!($type), "`.")]
         pub fn $name(&mut self, elements: &[$type]) {
-            for element in elements {
+            for element in self.admit(elements) {
                 self.$element(*element);
             }
         }
@@ -122,6 +124,7 @@ impl Writer {
             uncopied: Vec::new(),
             buffered_bytes_max: usize::MAX,
             uncopied_bytes: 0,
+            elements_left: usize::MAX,
             error: None,
         }
     }
@@ -201,6 +204,29 @@ impl Writer {
 
     fn is_measuring(&self) -> bool {
         self.buffered_bytes > self.buffered_bytes_max
+    }
+
+    /// Limits the array elements that are written from here on. An array that exceeds the limit is
+    /// skipped, so the work until [`EncodeError::TooManyElements`] is bounded too.
+    pub fn limit_elements(&mut self, elements_max: usize) {
+        self.elements_left = elements_max;
+    }
+
+    /// Counts the elements of an array, and returns those to write.
+    #[inline]
+    pub(super) fn admit<'a, T>(&mut self, elements: &'a [T]) -> &'a [T] {
+        let Some(left) = self.elements_left.checked_sub(elements.len()) else {
+            self.skip_elements(elements.len());
+            return &[];
+        };
+        self.elements_left = left;
+        elements
+    }
+
+    #[cold]
+    fn skip_elements(&mut self, count: usize) {
+        let earlier = if let Some(EncodeError::TooManyElements(it)) = self.error { it } else { 0 };
+        (self.error, self.elements_left) = (Some(EncodeError::TooManyElements(earlier + count)), 0);
     }
 
     /// Records an error, unless there already is one.
@@ -371,7 +397,7 @@ impl Writer {
         flexible: bool,
         field: &'static str,
     ) {
-        for element in elements {
+        for element in self.admit(elements) {
             self.string(element, flexible, field);
         }
     }

@@ -19,7 +19,7 @@ pub(super) fn list_clients(exchange: &mut Exchange<'_>, request: &TopicClientsRe
     let (clients, mut response) =
         (rows.into_iter().filter_map(named).collect(), DescribeLogDirsResponse::default());
     TopicClients { clients, is_incomplete }.write(&mut response.unknown_tags);
-    exchange.respond::<DescribeLogDirsRequest>(&response);
+    exchange.respond::<DescribeLogDirsRequest>(response);
 }
 
 /// Adds the field to the topics of one directory. A client may also have used a topic whose

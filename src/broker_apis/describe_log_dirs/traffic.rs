@@ -18,7 +18,7 @@ struct DescribeTraffic {
 pub(super) fn handle(exchange: &mut Exchange<'_>) {
     // Without an admin listener nothing is counted.
     if exchange.cx.setup.report_interval.is_none() {
-        return exchange.respond::<DescribeLogDirsRequest>(&DescribeLogDirsResponse::default());
+        return exchange.respond::<DescribeLogDirsRequest>(DescribeLogDirsResponse::default());
     }
     exchange.wait(Box::<DescribeTraffic>::default());
     for to in (0..exchange.cx.setup.data_shards).map(ShardId) {
@@ -51,7 +51,7 @@ impl Continuation for DescribeTraffic {
         let field = traffic.encode(exchange.cx.now.wall_ms, TRAFFIC_INTERVAL_MS);
         let unknown_tags = UnknownTags(vec![(TRAFFIC_TAG, field.into())]);
         let response = DescribeLogDirsResponse { unknown_tags, ..Default::default() };
-        exchange.respond::<DescribeLogDirsRequest>(&response);
+        exchange.respond::<DescribeLogDirsRequest>(response);
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequ
             );
             let unknown_tags = LogCheck(None).tags();
             let response = DescribeProducersResponse { topics, unknown_tags, ..Default::default() };
-            exchange.respond::<DescribeProducersRequest>(&response);
+            exchange.respond::<DescribeProducersRequest>(response);
         },
     );
 }

@@ -244,7 +244,7 @@ impl Continuation for SessionLimitReached {
     type Request = NoRequest;
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        exchange.respond::<ShareFetchRequest>(&ShareFetchResponse {
+        exchange.respond::<ShareFetchRequest>(ShareFetchResponse {
             error_code: ErrorCode::SHARE_SESSION_LIMIT_REACHED,
             error_message: Some("The broker has no room for another share session.".into()),
             ..Default::default()

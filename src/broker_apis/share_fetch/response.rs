@@ -124,7 +124,7 @@ impl Response {
             }
         }
         leader_hints::add_to_share_acknowledge(exchange, &mut body);
-        exchange.respond::<ShareAcknowledgeRequest>(&body);
+        exchange.respond::<ShareAcknowledgeRequest>(body);
     }
 }
 

@@ -3,8 +3,12 @@
 //! A change is logged once it is authorized, because it can take effect without a response.
 
 use std::hash::Hash;
+use std::sync::Arc;
 
 use acl::PossibleChanges;
+use base::Instant;
+use network::Client;
+use protocol::ApiKey;
 
 use super::exchange::Exchange;
 
@@ -55,23 +59,38 @@ pub fn log_possible(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = S
     if is_from_tool(exchange) {
         return log(exchange, changes);
     }
-    log_limited(exchange, &exchange.caches.possible_changes, &mut changes.into_iter());
-}
-
-/// Logs that members have left their group, probably of their own accord.
-pub fn log_departures(exchange: &Exchange<'_>, mut changes: impl Iterator<Item = String>) {
-    let log = PossibleChanges::new(exchange.cx.setup.shared.log_limits.departures.clone());
-    log_limited(exchange, &log, &mut changes);
-}
-
-fn log_limited(
-    exchange: &Exchange<'_>,
-    log: &PossibleChanges,
-    changes: &mut dyn Iterator<Item = String>,
-) {
     let (request, now) = (exchange.request(), exchange.cx.now.mono);
-    let id = request.client.id.as_deref().unwrap_or_default();
-    log.log(now, &exchange.caller(), id, request.api.key, changes);
+    let (id, log) =
+        (request.client.id.as_deref().unwrap_or_default(), &exchange.caches.possible_changes);
+    log.log(now, &exchange.caller(), id, request.api.key, &mut changes.into_iter());
+}
+
+/// Logs the changes of a LeaveGroup request, on any thread.
+pub struct LeaveLog {
+    departures: PossibleChanges,
+    client: Arc<Client>,
+    now: Instant,
+}
+
+impl LeaveLog {
+    pub fn new(exchange: &Exchange<'_>) -> Self {
+        let limit = exchange.cx.setup.shared.log_limits.departures.clone();
+        let (client, now) = (Arc::clone(&exchange.request().client), exchange.cx.now.mono);
+        Self { departures: PossibleChanges::new(limit), client, now }
+    }
+
+    pub fn client_id(&self) -> &str {
+        self.client.id.as_deref().unwrap_or_default()
+    }
+
+    /// Members that have probably left of their own accord are logged within a rate limit.
+    pub fn log(&self, are_departures: bool, changes: &mut dyn Iterator<Item = String>) {
+        let (caller, api) = (&self.client.caller(), ApiKey::LeaveGroup);
+        match are_departures {
+            true => self.departures.log(self.now, caller, self.client_id(), api, changes),
+            false => acl::log_changes(caller, api, changes),
+        }
+    }
 }
 
 /// Whether the client id is the default of Kafka's admin client or of the commands. It only lifts

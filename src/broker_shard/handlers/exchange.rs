@@ -4,7 +4,9 @@
 //! `cx.image` is the cluster metadata, and `cx.view` adds the authorizer and each partition's
 //! shard. A [`Part`] is a piece of a response's bytes; the parts of a request are its sub-requests.
 
-use std::any::type_name;
+pub mod offload;
+
+use std::any::{Any, type_name};
 use std::cell::RefCell;
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -21,13 +23,14 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
-use network::{Counter, Counts, ErrorCodes, RequestContext, Sender, TopicAccess};
+use network::{Counter, Counts, ErrorCodes, ErrorTally, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{ErrorCode, Message, RequestFrame, Writer};
+use protocol::{DecodeError, EncodeError, Encoded, ErrorCode, Message, RequestFrame, Writer};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{FetchMode, Fetched, LogDirectory, PartitionKey, Reply};
 use telemetry::TopicCounters;
 
+use self::offload::offload;
 use super::creation_queue::Requester;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
@@ -67,6 +70,8 @@ pub struct Caches {
     pub(super) encoder: Encoder,
     /// Where the generated code encodes a small response.
     pub(super) response_buffer: Vec<u8>,
+    /// Larger requests and responses are decoded and encoded on another thread.
+    pub(super) inline_elements_max: usize,
     pub(super) routes: RefCell<Routes>,
     pub(super) spare_fetches: SpareFetches,
     pub(super) spare_produces: SpareStates<PendingProduce>,
@@ -115,6 +120,11 @@ pub trait Continuation: UnpackReply {
     /// The image that [`Exchange::await_metadata`] waits for has arrived.
     fn on_metadata(self: Box<Self>, _: &mut Exchange<'_>) {
         unreachable!("{} does not wait for metadata", type_name::<Self>());
+    }
+
+    /// The result of the work that [`offload::compute`] has started.
+    fn on_computed(self: Box<Self>, _: &mut Exchange<'_>, _: Box<dyn Any + Send>) {
+        unreachable!("{} started no computation", type_name::<Self>());
     }
 
     /// The result of [`Exchange::measure_disk_space`].
@@ -317,6 +327,18 @@ impl Exchange<'_> {
         self.requests.count_partitions(self.id, count);
     }
 
+    /// Charges the memory budget and the turn for the request's decoded elements.
+    #[inline]
+    pub(super) fn charge_decoded(&mut self, elements: usize) {
+        self.requests.charge_decoded(self.id, elements);
+        self.cx.mail.charge_work(self.cx.setup.shard, elements);
+    }
+
+    /// Makes the connection's next request wait for the response to this one.
+    pub(super) fn stop_pipelining(&mut self) {
+        self.requests.server_mut().limit_pipelining(self.id, 1);
+    }
+
     /// Replaces the request's timer.
     pub fn set_timer(&mut self, at: Instant) {
         self.requests.set_timer(self.id, at);
@@ -393,33 +415,78 @@ impl Exchange<'_> {
 
 /// Responding.
 impl Exchange<'_> {
-    pub fn respond<R: ErrorCodes>(&mut self, response: &R::Response) {
-        self.respond_with_gaps::<R>(response, Vec::new());
+    /// Responds. Another thread encodes and frees a large response.
+    pub fn respond<R: ErrorCodes>(&mut self, mut response: R::Response) {
+        self.respond_and_keep::<R>(&mut response);
     }
 
-    /// Responds, with `gaps[n]` in place of the response's `Records::External` slot `n`.
+    /// [`Self::respond`] for a caller that reuses the response's vectors, unless they are large.
+    pub fn respond_and_keep<R: ErrorCodes>(&mut self, response: &mut R::Response) {
+        let elements_max = self.caches.inline_elements_max;
+        if let Some(elements) = self.respond_within::<R>(response, Vec::new(), elements_max) {
+            self.respond_later::<R>(std::mem::take(response), elements);
+        }
+    }
+
+    /// Responds at once, with `gaps[n]` in place of the response's `Records::External` slot `n`.
     pub fn respond_with_gaps<R: ErrorCodes>(
         &mut self,
         response: &R::Response,
         gaps: Vec<Vec<Part>>,
     ) {
+        self.respond_within::<R>(response, gaps, usize::MAX);
+    }
+
+    /// If the response has over `elements_max` elements, only returns how many it has at least.
+    fn respond_within<R: ErrorCodes>(
+        &mut self,
+        response: &R::Response,
+        gaps: Vec<Vec<Part>>,
+        elements_max: usize,
+    ) -> Option<usize> {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let write = |writer: &mut Writer| {
+            writer.limit_elements(elements_max);
             protocol::write_response_header(writer, R::API_KEY, correlation_id, version);
             response.encode(writer, version);
         };
-        if let Some(parts) = self.encode_response(&write, gaps) {
-            self.requests.server_mut().count_errors::<R>(self.id, response);
-            self.send_response(parts);
+        match self.encode_response(&write, gaps) {
+            Ok(parts) => {
+                self.requests.server_mut().count_errors::<R>(self.id, response);
+                self.send_response(parts);
+            }
+            Err(EncodeError::TooManyElements(elements)) => return Some(elements),
+            Err(error) => self.close_unencodable(error),
+        }
+        None
+    }
+
+    #[cold]
+    fn respond_later<R: ErrorCodes>(&mut self, response: R::Response, elements: usize) {
+        let RequestContext { correlation_id, version, .. } = *self.request();
+        let encode = move |_: Access<'_>| {
+            let encoded = protocol::encode_response::<R>(correlation_id, version, &response);
+            (encoded.map(Encoded::into_bytes), ErrorTally::of::<R>(&response))
+        };
+        offload(self, elements, encode, Self::send_encoded);
+    }
+
+    fn send_encoded(
+        exchange: &mut Exchange<'_>,
+        (frame, errors): (Result<Bytes, EncodeError>, ErrorTally),
+    ) {
+        exchange.requests.server_mut().count_tally(exchange.id, &errors);
+        match frame {
+            Ok(frame) => exchange.send_response(vec![Part::Bytes(frame)]),
+            Err(error) => exchange.close_unencodable(error),
         }
     }
 
-    /// Closes the connection if the response cannot be encoded.
     fn encode_response(
         &mut self,
         write: &dyn Fn(&mut Writer),
         mut gaps: Vec<Vec<Part>>,
-    ) -> Option<Vec<Part>> {
+    ) -> Result<Vec<Part>, EncodeError> {
         let mut parts = self.cx.effects.spare_parts().take();
         let mut add = |part| match part {
             protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
@@ -427,13 +494,15 @@ impl Exchange<'_> {
                 parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
             }
         };
-        if let Err(error) = Writer::emit_frame(&mut self.caches.response_buffer, write, &mut add) {
-            let RequestContext { api, version, .. } = *self.request();
-            tracing::error!(api = %api.key, version, %error, "cannot encode the response");
-            self.close(None);
-            return None;
-        }
-        Some(parts)
+        Writer::emit_frame(&mut self.caches.response_buffer, write, &mut add)?;
+        Ok(parts)
+    }
+
+    #[cold]
+    fn close_unencodable(&mut self, error: EncodeError) {
+        let RequestContext { api, version, .. } = *self.request();
+        tracing::error!(api = %api.key, version, %error, "cannot encode the response");
+        self.close(None);
     }
 
     /// Compiles [`Self::send_parts`] once for all APIs.
@@ -586,9 +655,18 @@ impl Exchange<'_> {
     /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
     pub fn respond_encoded(&mut self, response: Result<Bytes, String>) {
         match response {
-            Ok(frame) => self.requests.respond_throttled(&mut self.cx, self.id, frame),
+            Ok(frame) => {
+                let RequestContext { api, version, .. } = *self.request();
+                self.respond_counted(&ErrorTally::of_frame(api.key, version, &frame), frame);
+            }
             Err(reason) => self.close(Some(&reason)),
         }
+    }
+
+    /// The same for a frame whose errors have been counted.
+    pub fn respond_counted(&mut self, errors: &ErrorTally, frame: Bytes) {
+        self.requests.server_mut().count_tally(self.id, errors);
+        self.requests.respond_throttled(&mut self.cx, self.id, frame);
     }
 
     /// Completes a request whose client expects no response.
@@ -599,6 +677,12 @@ impl Exchange<'_> {
     /// Closes the connection instead of responding, and logs the reason if there is one.
     pub fn close(&mut self, reason: Option<&str>) {
         self.requests.close(&mut self.cx, self.id, reason);
+    }
+
+    #[cold]
+    pub(super) fn close_malformed(&mut self, error: DecodeError) {
+        let RequestContext { api, version, .. } = *self.request();
+        self.close(Some(&format!("{} version {version}: {error}", api.key)));
     }
 
     pub fn set_response_version(&mut self, version: i16) {

@@ -1,10 +1,12 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
 use base::{Duration, ShardId};
+use network::ErrorCodes;
 use protocol::ErrorCode;
 use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, Operation, PartitionKey};
 
+use crate::handlers::exchange::offload::compute;
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::gather::{Gather, Outcomes};
 
@@ -116,7 +118,17 @@ pub struct TopicOutcomes<N, T> {
     outcomes: Outcomes<i32, T>,
 }
 
-impl<N, T> TopicOutcomes<N, T> {
+impl<N: Send + 'static, T: Send + 'static> TopicOutcomes<N, T> {
+    /// Responds with what `build` makes of them, on another thread if they are many.
+    pub fn respond<R: ErrorCodes>(
+        self,
+        exchange: &mut Exchange<'_>,
+        build: impl FnOnce(Self) -> R::Response + Send + 'static,
+    ) {
+        let elements = self.names.len() + self.outcomes.len();
+        compute(exchange, elements, |_| build(self), |it, response| it.respond::<R>(response));
+    }
+
     /// Builds the topics of the response.
     pub fn into_topics<R, Topic>(
         mut self,

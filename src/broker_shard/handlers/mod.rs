@@ -95,6 +95,7 @@ impl Handlers {
             dismissed: Default::default(),
             encoder: Default::default(),
             response_buffer: Vec::new(),
+            inline_elements_max: exchange::offload::INLINE_ELEMENTS_MAX.count(setup.tuning),
             spare_fetches: Default::default(),
             spare_produces: Default::default(),
             routes: Default::default(),
@@ -300,7 +301,6 @@ impl Handlers {
         let apis = self.apis;
         let exchange = &mut self.exchange(cx, node, id);
         let api = exchange.request().api;
-        let key = api.key;
         if exchange.cx.view.is_some_and(|view| view.is_obsolete) {
             // Any response could keep the client on this broker, as if it still led its partitions.
             exchange.close(None);
@@ -308,13 +308,25 @@ impl Handlers {
         {
             // The controller authorizes forwarded requests, by ACLs that may be newer.
             exchange.respond_encoded(api.denial(&frame));
-        } else if let Err(error) = apis.handler(key)(exchange, &frame) {
-            exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));
+        } else {
+            apis.start(exchange, frame);
+            return true;
         }
-        let elements = frame.decoded_elements();
-        self.requests.charge_decoded(id, elements);
-        cx.mail.charge_work(cx.setup.shard, elements);
+        exchange.charge_decoded(frame.decoded_elements());
         true
+    }
+
+    /// Another thread has done a stage of request `id`.
+    pub fn on_computed(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        id: Token,
+        result: Box<dyn Any + Send>,
+    ) {
+        if let Some(continuation) = self.requests.on_computed(id) {
+            continuation.on_computed(&mut self.exchange(cx, node, id), result);
+        }
     }
 
     /// A shard has replied to its part of request `id`.

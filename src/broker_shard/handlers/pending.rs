@@ -55,6 +55,8 @@ pub(super) struct Pending<C> {
     fetch_partitions: usize,
     /// Its charge in [`PendingRequests::long_polls`]. `None` unless it has waited for records.
     poll_bytes: Option<usize>,
+    /// What its running computation has added to its charge.
+    computation_bytes: usize,
 }
 
 impl<C> Default for Pending<C> {
@@ -68,6 +70,7 @@ impl<C> Default for Pending<C> {
             is_expired: false,
             fetch_partitions: 0,
             poll_bytes: None,
+            computation_bytes: 0,
         }
     }
 }
@@ -161,6 +164,19 @@ impl<C> PendingRequests<C> {
     /// `None` if the request has ended.
     pub(super) fn take_continuation(&mut self, id: Token) -> Option<C> {
         self.server.state_mut(id)?.continuation.take()
+    }
+
+    pub(super) fn start_computation(&mut self, id: Token, elements: usize) {
+        let bytes = self.server.start_computation(id, elements);
+        self.server.state_mut(id).expect("the request is pending").computation_bytes = bytes;
+    }
+
+    /// Accounts for the end of a computation, and returns the continuation that awaits it.
+    pub(super) fn on_computed(&mut self, id: Token) -> Option<C> {
+        let bytes = self.server.state_mut(id).map_or(0, |it| it.computation_bytes);
+        self.server.release_bytes(id, bytes);
+        self.server.drop_hold(id);
+        self.take_continuation(id)
     }
 
     pub(super) fn await_metadata(&mut self, id: Token) {
@@ -342,7 +358,7 @@ impl<C> PendingRequests<C> {
 
     /// Responds, and mutes the connection for the response's throttle time.
     pub(super) fn respond_throttled(&mut self, cx: &mut Context<'_>, id: Token, frame: Bytes) {
-        if let Some(state) = self.server.respond_throttled(cx.now.mono, id, frame) {
+        if let Some(state) = self.server.respond_counted(cx.now.mono, id, frame) {
             self.clean_up(cx, id, &state);
         }
     }

@@ -147,12 +147,12 @@ impl<S: Default> Server<S> {
         self.clients.0.as_mut()?.take_interval()
     }
 
-    pub(super) fn count_client_error(&mut self, request: Token, code: ErrorCode) {
+    pub(super) fn count_client_error(&mut self, request: Token, code: ErrorCode, times: u64) {
         // That code is a normal step of joining a group.
         if code != ErrorCode::MEMBER_ID_REQUIRED
             && let Some(counts) = self.client_counts(request)
         {
-            counts.add_error(code);
+            counts.add_error(code, times);
         }
     }
 

@@ -1,14 +1,12 @@
 //! What a server measures for its machine's report.
 
 use base::{Now, Token};
-use io_api::Part;
 use metadata::Image;
 use protocol::ErrorCode;
 use telemetry::{ListenerReport, MemoryReport, ServerReport};
 
 use super::Server;
-use crate::error_codes::{self, ErrorCodes};
-use crate::peer_response::PeerResponse;
+use crate::error_codes::{ErrorCodes, ErrorTally};
 
 /// Open connections and all that were ever opened, by listener number.
 #[derive(Debug, Default)]
@@ -46,7 +44,7 @@ impl<S: Default> Server<S> {
         if self.metrics.is_enabled()
             && let Some(entry) = self.requests.get(request)
         {
-            (0..count).for_each(|_| self.metrics.count_error(entry.trace, ErrorCode::NONE));
+            (0..count).for_each(|_| self.metrics.count_error(entry.trace, ErrorCode::NONE, 1));
         }
     }
 
@@ -55,30 +53,24 @@ impl<S: Default> Server<S> {
         codes.iter().for_each(|code| self.count_error(request, *code));
     }
 
-    /// The same by decoding. Only the controller's responses and rejections arrive encoded.
-    pub(super) fn count_encoded_errors(&mut self, request: Token, response: &[Part]) {
-        if let Some(entry) = self.requests.get(request)
-            && let [Part::Bytes(frame)] = response
-            && let Ok(response) =
-                PeerResponse::of_frame(entry.context.api.key, entry.context.version, frame)
-        {
-            error_codes::visit_encoded(&response, &mut |code| self.count_error(request, code));
-        }
+    /// The same for errors that were counted elsewhere.
+    pub fn count_tally(&mut self, request: Token, tally: &ErrorTally) {
+        tally.0.iter().for_each(|(code, times)| self.count_failure(request, *code, *times));
     }
 
     #[inline]
     fn count_error(&mut self, request: Token, code: ErrorCode) {
         if code.is_error() {
-            self.count_failure(request, code);
+            self.count_failure(request, code, 1);
         }
     }
 
     #[inline(never)]
-    fn count_failure(&mut self, request: Token, code: ErrorCode) {
+    fn count_failure(&mut self, request: Token, code: ErrorCode, times: u64) {
         if let Some(entry) = self.requests.get_mut(request) {
             entry.ensure_trace(&mut self.metrics);
-            self.metrics.count_error(entry.trace, code);
-            self.count_client_error(request, code);
+            self.metrics.count_error(entry.trace, code, times);
+            self.count_client_error(request, code, times);
         }
     }
 

@@ -3,12 +3,14 @@
 pub mod fetch;
 pub mod produce;
 
+use acl::Access;
 use base::CompactSort;
 use network::ApiDescriptor;
 use protocol::{ApiKey, DecodeError, RequestFrame};
 
 use super::audit::Audit;
 use super::exchange::Exchange;
+use super::exchange::offload::offload;
 
 /// Starts a request. A decoding error closes the connection.
 pub type Handler = fn(&mut Exchange<'_>, &RequestFrame) -> Result<(), DecodeError>;
@@ -30,10 +32,25 @@ pub struct ApiTable {
 }
 
 impl ApiTable {
-    /// The handler of an API that [`Self::descriptors`] lists.
-    pub(super) fn handler(&self, key: ApiKey) -> Handler {
-        let api = self.handled.iter().find(|api| api.descriptor.key == key);
-        api.map_or(self.forward, |api| api.handle)
+    /// Runs the handler of an API that [`Self::descriptors`] lists. If the request is large,
+    /// another thread decodes it first.
+    #[inline]
+    pub(super) fn start(&self, exchange: &mut Exchange<'_>, frame: RequestFrame) {
+        let (key, inline_max) = (exchange.request().api.key, exchange.caches.inline_elements_max);
+        let Some(api) = self.handled.iter().find(|api| api.descriptor.key == key) else {
+            return run(self.forward, exchange, &frame);
+        };
+        let (handle, prepare, elements) =
+            (api.handle, api.descriptor.prepare, frame.elements_bound());
+        let has_direct_codec = matches!(key, ApiKey::Produce | ApiKey::Fetch);
+        if elements <= inline_max || has_direct_codec || prepare(&frame, inline_max) {
+            return run(handle, exchange, &frame);
+        }
+        let decode = move |_: Access<'_>| {
+            prepare(&frame, usize::MAX);
+            frame
+        };
+        offload(exchange, elements, decode, move |exchange, frame| run(handle, exchange, &frame));
     }
 
     /// Every API that a broker serves, ordered by key.
@@ -45,4 +62,12 @@ impl ApiTable {
         all.dedup_by_key(|api| api.key);
         all
     }
+}
+
+#[inline]
+fn run(handle: Handler, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
+    if let Err(error) = handle(exchange, frame) {
+        exchange.close_malformed(error);
+    }
+    exchange.charge_decoded(frame.decoded_elements());
 }

@@ -1,8 +1,11 @@
 //! Produce: each partition's batch goes to its owner. The response waits for all of them.
 
+mod wide;
+
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
+use acl::Access;
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
 use base::{PartitionIndex, Set, ShardId, TopicId};
@@ -46,10 +49,17 @@ pub const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let mut pending = exchange.caches.spare_produces.take();
-    pending.request.decode(frame)?;
+    let elements_max = exchange.caches.inline_elements_max;
+    let Some(decoded) = frame.decode_within(elements_max, |it| pending.request.decode(it)) else {
+        wide::start(exchange, frame);
+        return Ok(());
+    };
+    decoded?;
     count_batches(exchange, &pending.request);
     exchange.set_timeout(pending.request.timeout_ms, pending.request.acks == ALL_IN_SYNC);
-    pending.route(exchange, frame);
+    let refused = rejection_of_request(&pending.request, || exchange.access());
+    let commits_without_sequence = pending.route(exchange, frame.version, refused);
+    exchange.limit_pipelining(commits_without_sequence);
     for (owner, partitions) in pending.appends.take_parts() {
         exchange.send::<PendingProduce>(owner, AppendRequest { partitions });
     }
@@ -80,10 +90,16 @@ impl Continuation for PendingProduce {
 }
 
 impl PendingProduce {
-    /// Moves each batch from the request to its owner's list, or refuses it.
-    fn route(&mut self, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
-        let (Self { request, appends }, version) = (self, frame.version);
-        let refused = rejection_of_request(exchange, request);
+    /// Moves each batch from the request to its owner's list, or refuses it. Returns whether a
+    /// batch without a sequence number waits for the followers.
+    #[inline(always)]
+    fn route(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        version: i16,
+        refused: Option<Appended>,
+    ) -> bool {
+        let Self { request, appends } = self;
         let (needs_all, needs_none) = (request.acks == ALL_IN_SYNC, request.acks == 0);
         let transaction = request.transactional_id.take().map(|id| {
             Arc::new(Transaction {
@@ -101,8 +117,8 @@ impl PendingProduce {
                 Some(refused) => Err(refused.error),
                 None => find_topic(exchange, name, topic.id, version),
             };
-            let is_reserved = found
-                .is_ok_and(|it| it.is_system && !admit_to_system_topic(exchange, frame, it.id));
+            let is_reserved =
+                found.is_ok_and(|it| it.is_system && !admit_to_system_topic(exchange, it.id));
             let mut bytes = 0;
             for (index, records) in partitions.by_ref().take(topic.partition_count) {
                 let (index, records) = (PartitionIndex(*index), records.take());
@@ -141,7 +157,7 @@ impl PendingProduce {
                 exchange.count_topic(topic.id, TopicAccess::Write, bytes);
             }
         }
-        exchange.limit_pipelining(needs_all && lacks_sequence);
+        needs_all && lacks_sequence
     }
 
     fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
@@ -173,9 +189,7 @@ impl PendingProduce {
     fn respond(&self, exchange: &mut Exchange<'_>) {
         let Self { request, appends } = self;
         if request.acks == 0 {
-            // Records that timed out waiting for the disk are still written.
-            let is_written = |it| matches!(it, ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT);
-            return match appends.outcomes().all(|it| is_written(it.error)) {
+            return match appends.outcomes().all(is_written) {
                 true => exchange.complete_without_response(),
                 // Only a closed connection makes this client refresh its metadata.
                 false => {
@@ -193,17 +207,23 @@ impl PendingProduce {
         if !is_sent {
             let mut response = request.response(&mut appends.outcomes());
             leader_hints::add_to_produce(exchange, &mut response);
-            exchange.respond::<ProduceRequest>(&response);
+            exchange.respond::<ProduceRequest>(response);
         }
     }
+}
+
+/// Records that timed out waiting for the disk are still written.
+fn is_written(outcome: &Appended) -> bool {
+    matches!(outcome.error, ErrorCode::NONE | ErrorCode::REQUEST_TIMED_OUT)
 }
 
 /// Whether a client may write to a topic with the cluster's own state. That is audited, because
 /// such a record can delete remote segments, or change a group's offsets.
 #[cold]
-fn admit_to_system_topic(exchange: &mut Exchange<'_>, frame: &RequestFrame, id: TopicId) -> bool {
+fn admit_to_system_topic(exchange: &mut Exchange<'_>, id: TopicId) -> bool {
     let Some(name) = exchange.cx.topic_name(id).map(|it| it.to_string()) else { return false };
-    let is_admitted = !is_internal(&name) || frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+    let is_admin = exchange.request().client.id.as_deref() == Some(ADMIN_CLIENT_ID);
+    let is_admitted = !is_internal(&name) || is_admin;
     // Kafka's brokers write the metadata of their remote segments as clients.
     if is_admitted && exchange.sender() != Sender::Broker && audit::is_notable(exchange, id) {
         audit::log_possible(exchange, [format!("write records to {name}")]);
@@ -286,7 +306,11 @@ fn rejection(code: ErrorCode) -> Appended {
 }
 
 /// Why the request as a whole is refused, if it is.
-fn rejection_of_request(exchange: &Exchange<'_>, request: &Produce) -> Option<Appended> {
+#[inline]
+fn rejection_of_request<'a>(
+    request: &Produce,
+    access: impl FnOnce() -> Access<'a>,
+) -> Option<Appended> {
     if !(-1..=1).contains(&request.acks) {
         return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
     }
@@ -298,8 +322,7 @@ fn rejection_of_request(exchange: &Exchange<'_>, request: &Produce) -> Option<Ap
     let first = producers.next()?;
     let (code, message) = if request.transactional_id.is_none() {
         (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "the transactional id is missing")
-    } else if !exchange.access().allows(Write, TransactionalId, request.transactional_id.as_ref()?)
-    {
+    } else if !access().allows(Write, TransactionalId, request.transactional_id.as_ref()?) {
         (TransactionalId.error(), "the client has no Write permission on the transactional id")
     } else if producers.any(|producer| producer != first) {
         (ErrorCode::INVALID_PRODUCER_ID_MAPPING, "the batches differ in producer id or epoch")

@@ -282,6 +282,16 @@ impl World {
         self.fake.trace().lines().filter(|line| line.contains("< read for ")).count()
     }
 
+    /// Disconnects as soon as the request has been sent.
+    pub(crate) fn hang_up(&mut self, in_flight: InFlight) {
+        self.fake.close(in_flight.0, true);
+    }
+
+    /// What the node holds for its clients.
+    pub(crate) fn held(&self) -> Vec<&'static str> {
+        self.fake.held(self.node).into_iter().map(|(_, name, _)| name).collect()
+    }
+
     /// Disconnects without waiting for the response.
     pub(crate) fn abandon(&mut self, in_flight: InFlight) {
         self.fake.close(in_flight.0, false);

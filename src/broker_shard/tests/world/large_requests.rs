@@ -1,13 +1,11 @@
 //! Requests and metadata changes that concern many partitions of one shard take several turns.
 
 use base::Uuid;
-use protocol::client_quota_record::EntityData;
 use protocol::produce_request::PartitionProduceData;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{
-    AccessControlEntryRecord, ClientQuotaRecord, DescribeAclsRequest, DescribeClientQuotasRequest,
-    ErrorCode, FeatureLevelRecord, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
-    ReadShareGroupStateSummaryRequest, ShareFetchRequest, Str, WriteTxnMarkersRequest,
+    ErrorCode, FeatureLevelRecord, OffsetCommitRequest, ProduceRequest,
+    ReadShareGroupStateSummaryRequest, ShareFetchRequest, WriteTxnMarkersRequest,
 };
 use sim_driver::FaultPlan;
 
@@ -94,63 +92,12 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
 }
 
 #[test]
-fn long_lists_of_acls_and_quotas_are_built_and_encoded_in_separate_turns() {
-    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                    super.users=User:ANONYMOUS\n";
-    let mut world = World::with_settings(1, FaultPlan::fault_free(), &["/data"], settings);
-    for index in 0..1_100_u16 {
-        let name = Str::from(format!("User:{}", index / 2));
-        world.replay(AccessControlEntryRecord {
-            id: Uuid((u128::from(index) + 1).to_le_bytes()),
-            resource_type: 2,
-            resource_name: name.clone(),
-            pattern_type: 3,
-            principal: name,
-            host: "*".into(),
-            operation: 3 + (index % 2) as i8,
-            permission_type: 3,
-            ..Default::default()
-        });
-        let entity_name = Some(index.to_string().into());
-        let entity =
-            vec![EntityData { entity_type: "user".into(), entity_name, ..Default::default() }];
-        let key = "producer_byte_rate".into();
-        world.replay(ClientQuotaRecord { entity, key, value: 1e6, ..Default::default() });
-    }
-    world.publish(protocol::NoOpRecord::default());
-    let any = DescribeAclsRequest {
-        resource_type_filter: 1,
-        resource_name_filter: None,
-        pattern_type_filter: 1,
-        principal_filter: None,
-        host_filter: None,
-        operation: 1,
-        permission_type: 1,
-        ..Default::default()
-    };
-    let resources = world.round_trip(3, &any).resources;
-    assert_eq!(Vec::from_iter(resources.iter().map(|it| it.acls.len())), [2; 550]);
-    assert_eq!(stages(&mut world), 3);
-    let entries = world.round_trip(1, &DescribeClientQuotasRequest::default()).entries;
-    assert_eq!((entries.map(|it| it.len()), stages(&mut world)), (Some(1_100), 2));
-}
-
-#[test]
-fn large_offset_requests_are_executed_and_encoded_in_separate_turns() {
+fn a_large_commit_is_executed_and_encoded_in_separate_turns() {
     let mut world = world_with_topic(1);
     let mut commit = OffsetCommitRequest { group_id: "g".into(), ..Default::default() };
     commit.topics.push_mut(Default::default()).partitions = vec![Default::default(); 1_100];
     assert_eq!(world.round_trip(8, &commit).topics[0].partitions.len(), 1_100);
     assert_eq!(stages(&mut world), 2, "refusing it, and the response");
-
-    world.create_topic("__consumer_offsets", 1);
-    assert_eq!(crate::coordinators::committed(&mut world, 0), None);
-    let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
-    let topic = fetch.topics.insert(Vec::new()).push_mut(Default::default());
-    (topic.name, topic.partition_indexes) = ("t".into(), (0..2_200).map(|it| it % 1_100).collect());
-    let response = world.round_trip(7, &fetch);
-    assert!(response.topics[0].partitions.iter().map(|it| it.partition_index).eq(0..1_100));
-    assert_eq!(stages(&mut world), 4, "decoding, reading, building the response and encoding it");
 }
 
 #[test]

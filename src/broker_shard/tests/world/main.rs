@@ -8,6 +8,7 @@ mod fake_quorum;
 mod large_requests;
 mod limits;
 mod moves;
+mod offloading;
 mod quotas;
 mod recreated;
 mod replicas;

@@ -14,6 +14,7 @@ pub(crate) struct Turn {
     pub(crate) has_sent: bool,
     pub(crate) file_effects: usize,
     pub(crate) segment_writes: usize,
+    pub(crate) computations: usize,
 }
 
 pub(crate) type Turns = Rc<RefCell<Vec<Turn>>>;
@@ -36,6 +37,7 @@ impl Recorded {
                 let is_segment = file.path().extension().is_some_and(|it| it == "log");
                 self.current.segment_writes += usize::from(is_segment);
             }
+            self.current.computations += usize::from(matches!(effect, Effect::Compute(_)));
             self.current.has_sent |= matches!(effect, Effect::Socket(SocketEffect::Send { .. }));
         }
     }

@@ -399,5 +399,5 @@ pub(super) fn current<'a>(exchange: &'a mut Exchange<'_>, id: i32) -> &'a mut Se
 
 pub(super) fn fail(exchange: &mut Exchange<'_>, error: SessionError) {
     let response = FetchResponse { error_code: error.code(), ..Default::default() };
-    exchange.respond::<FetchRequest>(&response);
+    exchange.respond_with_gaps::<FetchRequest>(&response, Vec::new());
 }

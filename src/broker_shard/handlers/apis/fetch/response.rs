@@ -50,7 +50,7 @@ pub(super) fn send<T: Borrow<Fetched>>(
     {
         let (session_id, error_code) = (results.session_id, ErrorCode::UNSUPPORTED_VERSION);
         let response = FetchResponse { session_id, error_code, ..Default::default() };
-        return exchange.respond::<FetchRequest>(&response);
+        return exchange.respond_with_gaps::<FetchRequest>(&response, Vec::new());
     }
     if !is_replica || exchange.cx.setup.report_interval.is_some() {
         for (topic, partitions) in results.topics() {

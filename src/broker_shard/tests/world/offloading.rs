@@ -1,0 +1,132 @@
+//! Another thread decodes, sorts and encodes what has too many elements for one turn.
+
+use base::Uuid;
+use protocol::client_quota_record::EntityData;
+use protocol::produce_request::PartitionProduceData;
+use protocol::{
+    AccessControlEntryRecord, ClientQuotaRecord, DescribeAclsRequest, DescribeClientQuotasRequest,
+    ErrorCode, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Str,
+};
+use sim_driver::{Delay, FaultPlan};
+
+use crate::client::{self, World};
+use crate::coordinators::committed;
+use crate::{append, batch, fetched};
+
+const ELEMENTS: i32 = 17_000;
+
+/// A computation takes 2 ms.
+fn world() -> World {
+    let faults = FaultPlan { mesh_delay: Delay::us(2_000, 2_000), ..FaultPlan::fault_free() };
+    let mut world = World::new(1, 1, faults);
+    world.create_topic("t", 1);
+    world.create_topic("__consumer_offsets", 1);
+    assert_eq!((append(&mut world, "t", 0, &["first"]), committed(&mut world, 0)), (0, None));
+    assert_eq!(computations(&mut world), 0, "small requests stay on the shard");
+    world
+}
+
+/// Since the last call.
+fn computations(world: &mut World) -> usize {
+    world.take_turns().iter().map(|turn| turn.computations).sum()
+}
+
+/// Only its first and its last entry name a partition that exists.
+fn wide_produce(acks: i16) -> ProduceRequest {
+    let mut request = ProduceRequest { acks, ..client::produce("t", 0, batch(&["start"])) };
+    let partitions = &mut request.topic_data[0].partition_data;
+    let start = partitions[0].clone();
+    partitions.extend((1..ELEMENTS).map(|index| PartitionProduceData { index, ..start.clone() }));
+    partitions.append(&mut client::produce("t", 0, batch(&["end"])).topic_data[0].partition_data);
+    request
+}
+
+#[test]
+fn a_wide_produce_runs_in_pieces_and_is_not_overtaken() {
+    let mut world = world();
+    let socket = world.connect();
+    let wide = world.send_on(socket, 9, &wide_produce(1));
+    world.send_on(socket, 9, &client::produce("t", 0, batch(&["next"])));
+    let [topic] = &world.receive::<ProduceRequest>(9, &wide).responses[..] else { panic!() };
+    let rows = &topic.partition_responses;
+    assert!(rows.iter().map(|it| it.index).eq((0..ELEMENTS).chain([0])));
+    let written = rows.iter().filter(|it| it.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(Vec::from_iter(written.map(|it| it.base_offset)), [1, 2]);
+    assert_eq!(computations(&mut world), 5, "decoding, three pieces, encoding");
+    world.pause();
+    assert_eq!(fetched(&mut world, "t", 0, 0), ["first", "start", "end", "next"]);
+}
+
+#[test]
+fn writes_continue_after_a_disconnect_and_all_memory_returns() {
+    let mut world = world();
+    let mut commit = OffsetCommitRequest { group_id: "0".into(), ..Default::default() };
+    let topic = commit.topics.push_mut(Default::default());
+    topic.name = "t".into();
+    (0..ELEMENTS).for_each(|it| topic.partitions.push_mut(Default::default()).partition_index = it);
+    let topics = Some(vec![client::named("t"); ELEMENTS as usize]);
+    let produce = world.send(9, &wide_produce(0));
+    world.hang_up(produce);
+    let commit = world.send(8, &commit);
+    world.hang_up(commit);
+    let metadata = world.send(12, &MetadataRequest { topics, ..Default::default() });
+    world.hang_up(metadata);
+    (0..50).for_each(|_| world.pause());
+    assert_eq!(world.held(), [""; 0]);
+    assert_eq!(fetched(&mut world, "t", 0, 0), ["first", "start", "end"]);
+    assert_eq!(committed(&mut world, 0), Some(0));
+}
+
+#[test]
+fn only_the_coordinator_works_on_a_large_offset_fetch_on_the_shard() {
+    let mut world = world();
+    let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
+    let topic = fetch.topics.insert(Vec::new()).push_mut(Default::default());
+    let repeated = (0..2 * ELEMENTS).map(|it| it % ELEMENTS);
+    (topic.name, topic.partition_indexes) = ("t".into(), repeated.collect());
+    let response = world.round_trip(7, &fetch);
+    assert!(response.topics[0].partitions.iter().map(|it| it.partition_index).eq(0..ELEMENTS));
+    assert_eq!(computations(&mut world), 4, "decoding, sorting, building and encoding");
+}
+
+#[test]
+fn long_lists_of_acls_and_quotas_are_built_on_another_thread() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    super.users=User:ANONYMOUS\n";
+    let mut world = World::with_settings(1, FaultPlan::fault_free(), &["/data"], settings);
+    for index in 0..4_200_u16 {
+        let name = Str::from(format!("User:{}", index / 2));
+        world.replay(AccessControlEntryRecord {
+            id: Uuid((u128::from(index) + 1).to_le_bytes()),
+            resource_type: 2,
+            resource_name: name.clone(),
+            pattern_type: 3,
+            principal: name,
+            host: "*".into(),
+            operation: 3 + (index % 2) as i8,
+            permission_type: 3,
+            ..Default::default()
+        });
+        let entity_name = Some(index.to_string().into());
+        let entity =
+            vec![EntityData { entity_type: "user".into(), entity_name, ..Default::default() }];
+        let key = "producer_byte_rate".into();
+        world.replay(ClientQuotaRecord { entity, key, value: 1e6, ..Default::default() });
+    }
+    world.publish(protocol::NoOpRecord::default());
+    let any = DescribeAclsRequest {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    let resources = world.round_trip(3, &any).resources;
+    assert_eq!(Vec::from_iter(resources.iter().map(|it| it.acls.len())), [2; 2_100]);
+    assert_eq!(computations(&mut world), 1);
+    let entries = world.round_trip(1, &DescribeClientQuotasRequest::default()).entries;
+    assert_eq!((entries.map(|it| it.len()), computations(&mut world)), (Some(4_200), 1));
+}
