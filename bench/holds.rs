@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use base::Offset;
+use base::{Offset, Uuid};
 use bytes::Bytes;
 use client::succeeded;
 use protocol::*;
@@ -59,6 +59,10 @@ macro_rules! measure {
 
 mod at_limit;
 mod batches;
+#[cfg(test)]
+mod coverage;
+mod nodes;
+mod tokens;
 
 /// Runs all requests on one node, each for `size` partitions, groups or users, and passes a
 /// Markdown table to `print`, line by line.
@@ -66,7 +70,7 @@ mod batches;
 /// # Errors
 /// The node does not start, or a request fails.
 pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
-    let server = start_node(&[])?;
+    let (server, sasl_address) = tokens::start_node()?;
     let sweep = &mut Sweep::new(&server, size, print)?;
     let topics = &names("topic-", size.div_ceil(PARTITIONS as usize));
     // One request may have 10,000 records.
@@ -87,14 +91,19 @@ pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
     share_groups(sweep, topics)?;
     streams(sweep, &topics[0], PARTITIONS)?;
     users(sweep)?;
+    tokens::measure(sweep, sasl_address)?;
+    nodes::measure(sweep, server.controller_address())?;
     administration(sweep, topics)?;
     sweep.summarize();
     Ok(())
 }
 
 fn start_node(settings: &[(&str, &str)]) -> Result<Server, String> {
-    let launch = LaunchOptions { directory: std::env::temp_dir(), pinned: false, binary: None };
-    Server::start(&launch, &[SETTINGS, settings].concat())
+    Server::start(&launch_options(), &[SETTINGS, settings].concat())
+}
+
+fn launch_options() -> LaunchOptions {
+    LaunchOptions { directory: std::env::temp_dir(), pinned: false, binary: None }
 }
 
 /// Commits an offset for the group `g`.
@@ -200,8 +209,44 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
         sweep.client.commit_offset(group, &topics[0], 0, 0)?;
     }
     sweep.report("Creating the groups")?;
+    classic_group(sweep, &groups)?;
     measure!(sweep, ListGroupsRequest 5 {});
     measure!(sweep, DeleteGroupsRequest 2 { groups_names = groups; });
+    Ok(())
+}
+
+/// A leader sends an assignment for each of `members`.
+fn classic_group(sweep: &mut Sweep<'_>, members: &[Str]) -> Result<(), String> {
+    let (join, assignment) = (&mut JoinGroupRequest::default(), Bytes::from_static(&[0; 8]));
+    set!(join, group_id = "classic".into(); protocol_type = "other".into();
+        session_timeout_ms = 60_000; rebalance_timeout_ms = 60_000;
+        protocols[it in ["range"]] { name = it.into(); });
+    let joined = sweep.call(3, &*join)?;
+    measure!(sweep, SyncGroupRequest 5 {
+        group_id = "classic".into(); generation_id = joined.generation_id;
+        member_id = joined.member_id;
+        protocol_type = Some("other".into()); protocol_name = Some("range".into());
+        assignments[it in members] { member_id = it.clone(); assignment = assignment.clone(); }
+    });
+    Ok(())
+}
+
+/// The APIs of the share coordinator, which only brokers use.
+fn share_state(sweep: &mut Sweep<'_>, topics: &[Uuid], all: &[i32]) -> Result<(), String> {
+    macro_rules! measure_state {
+        ($($request:ident),*) => {$(
+            measure!(sweep, $request 0 { group_id = "state".into(); topics[id in topics] {
+                topic_id = *id; partitions[it in all] { partition = *it; }
+            } });
+        )*};
+    }
+    measure_state!(
+        InitializeShareGroupStateRequest,
+        WriteShareGroupStateRequest,
+        ReadShareGroupStateRequest,
+        ReadShareGroupStateSummaryRequest,
+        DeleteShareGroupStateRequest
+    );
     Ok(())
 }
 
@@ -240,7 +285,7 @@ fn share_groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     measure!(sweep, DeleteShareGroupOffsetsRequest 0 {
         group_id = "s".into(); topics[it in topics] { topic_name = it.clone(); }
     });
-    Ok(())
+    share_state(sweep, ids, &Vec::from_iter(all()))
 }
 
 fn subscribe(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {

@@ -152,7 +152,15 @@ pub(crate) struct Server {
 impl Server {
     /// Starts it on a new directory with these settings, and waits until it responds.
     pub(crate) fn start(launch: &LaunchOptions, settings: &[(&str, &str)]) -> Result<Self, String> {
-        let member = Member::reserve(1, Roles::Combined)?;
+        Self::start_as(Member::reserve(1, Roles::Combined)?, launch, settings)
+    }
+
+    /// The same for a caller whose settings depend on the ports.
+    pub(crate) fn start_as(
+        member: Member,
+        launch: &LaunchOptions,
+        settings: &[(&str, &str)],
+    ) -> Result<Self, String> {
         let mut node = Node::create(Target::Corelane, launch, member)?;
         let (address, settings) = (node.address, Properties::default().with(settings));
         node.with_affinity(|node| node.launch_dev(&settings))?;

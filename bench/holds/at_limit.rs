@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use protocol::*;
 
-use super::{Sweep, create_group, init_producer, names, start_node, streams, subscribe};
+use super::{
+    Sweep, classic_group, create_group, init_producer, names, start_node, streams, subscribe,
+};
 
 /// Just under the limit on a request's elements. An entry with a name counts twice.
 const ELEMENTS: usize = 199_000;
@@ -42,10 +44,13 @@ pub fn run_at_limit(print: &mut dyn FnMut(&str)) -> Result<(), String> {
             protocols[it in protocols] { name = it.clone(); metadata = bytes.clone(); }
         });
     }
+    classic_group(sweep, &ids)?;
     subscribe(sweep, &ids)?;
     streams(sweep, &topic, partitions)?;
     unknown_names(sweep, &ids)?;
     many_partitions(sweep, &topic, partitions)?;
+    many_offsets(sweep, &topic, partitions)?;
+    administration(sweep, &ids)?;
     sweep.summarize();
     Ok(())
 }
@@ -93,8 +98,58 @@ fn many_partitions(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Resul
     measure!(sweep, ListOffsetsRequest 7 { replica_id = -1; topics[it in [topic]] {
         name = it.clone(); partitions[it in all()] { partition_index = it; timestamp = 0; }
     } });
+    sweep.expected_error = unknown;
+    measure!(sweep, OffsetForLeaderEpochRequest 4 { topics[it in [topic]] {
+        topic = it.clone(); partitions[it in all()] { partition = it; }
+    } });
+    sweep.expected_error = unknown;
+    measure!(sweep, DeleteRecordsRequest 2 { timeout_ms = 30_000; topics[it in [topic]] {
+        name = it.clone(); partitions[it in all()] { partition_index = it; }
+    } });
+    sweep.expected_error = unknown;
+    measure!(sweep, WriteTxnMarkersRequest 1 { markers[it in [7]] {
+        producer_id = it;
+        topics[it in [topic]] { name = it.clone(); partition_indexes = all().collect(); }
+    } });
+    let mut describe = DescribeLogDirsRequest::default();
+    let entry = describe.topics.insert(Vec::new()).push_mut(Default::default());
+    (entry.topic, entry.partitions) = (topic.clone(), all().collect());
+    sweep.measure(4, &describe)?;
     measure!(sweep, DescribeProducersRequest 0 { topics[it in [topic]] {
         name = it.clone(); partition_indexes = all().map(|it| it % partitions).collect();
+    } });
+    Ok(())
+}
+
+fn many_offsets(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Result<(), String> {
+    let all = || (0..ELEMENTS as i32).map(|it| it % partitions);
+    let producer = init_producer(sweep, &"id".into())?;
+    measure!(sweep, AddPartitionsToTxnRequest 3 {
+        v3_and_below_transactional_id = "id".into(); v3_and_below_producer_id = producer;
+        v3_and_below_topics[it in [topic]] { name = it.clone(); partitions = all().collect(); }
+    });
+    sweep.expected_error = Some(ErrorCode::UNKNOWN_SERVER_ERROR);
+    measure!(sweep, TxnOffsetCommitRequest 5 {
+        transactional_id = "id".into(); producer_id = producer; group_id = "g".into();
+        topics[it in [topic]] {
+            name = it.clone(); partitions[it in all()] { partition_index = it; }
+        }
+    });
+    measure!(sweep, OffsetDeleteRequest 0 { group_id = "g".into(); topics[it in [topic]] {
+        name = it.clone(); partitions[it in all()] { partition_index = it; }
+    } });
+    Ok(())
+}
+
+fn administration(sweep: &mut Sweep<'_>, ids: &[Str]) -> Result<(), String> {
+    let unknown = Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    sweep.expected_error = unknown;
+    measure!(sweep, DescribeTopicPartitionsRequest 0 { topics[it in ids] { name = it.clone(); } });
+    sweep.expected_error = unknown;
+    measure!(sweep, DeleteTopicsRequest 5 { topic_names = ids.to_vec(); });
+    sweep.expected_error = unknown;
+    measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[it in ids] {
+        resource_type = 2; resource_name = it.clone();
     } });
     Ok(())
 }

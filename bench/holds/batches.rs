@@ -15,6 +15,9 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "100"),
     ("log.retention.check.interval.ms", "100"),
     ("offsets.topic.compression.codec", "1"),
+    ("remote.log.manager.task.interval.ms", "100"),
+    ("remote.log.storage.system.enable", "true"),
+    ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
 ];
 
 type Configs<'a> = &'a [(&'a str, &'a str)];
@@ -24,7 +27,9 @@ type Configs<'a> = &'a [(&'a str, &'a str)];
 /// # Errors
 /// The node does not start, or a request fails.
 pub fn run_batches(print: &mut dyn FnMut(&str)) -> Result<(), String> {
-    let server = start_node(SETTINGS)?;
+    let store = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let root = store.path().to_string_lossy();
+    let server = start_node(&[SETTINGS, &[("rsm.config.storage.root", &root)]].concat())?;
     let sweep = &mut Sweep::new(&server, 0, print)?;
     recompression(sweep)?;
     decompression(sweep)?;
@@ -45,8 +50,8 @@ fn recompression(sweep: &mut Sweep<'_>) -> Result<(), String> {
     let gzip = ["1", "6", "9"].map(|level| ("gzip", level));
     let zstd = ["1", "3", "7", "10", "12", "15", "16", "19", "22"].map(|level| ("zstd", level));
     for (codec, level) in [("snappy", ""), ("lz4", "")].into_iter().chain(gzip).chain(zstd) {
-        let key = format!("compression.{codec}.level");
-        let configs = [("compression.type", codec), (&key, level)];
+        let key = if codec == "gzip" { "compression.gzip.level" } else { "compression.zstd.level" };
+        let configs = [("compression.type", codec), (key, level)];
         let configs = &configs[..if level.is_empty() { 1 } else { 2 }];
         let label = |what| format!("{what} to {codec} {level}");
         produce(sweep, &label("4 × 1 MB of JSON"), configs, 4, &large)?;
@@ -105,8 +110,12 @@ fn compaction(sweep: &mut Sweep<'_>) -> Result<(), String> {
                 sweep.client.produce(&topic, 0, build(codec.into(), records))?;
             }
             sweep.skip()?;
-            let configs =
-                [("cleanup.policy", Some("compact")), ("max.compaction.lag.ms", Some("1"))];
+            let configs = [
+                ("cleanup.policy", Some("compact")),
+                ("max.compaction.lag.ms", Some("1")),
+                ("min.cleanable.dirty.ratio", Some("0")),
+                ("delete.retention.ms", Some("0")),
+            ];
             sweep.client.alter_configs(client::ConfigResource::Topic(&topic), &configs)?;
             retry(|| {
                 let first = sweep.client.fetch(&topic, 0, 0)?.records.first().map(|it| it.offset);
@@ -145,18 +154,36 @@ fn log_configs(sweep: &mut Sweep<'_>) -> Result<(), String> {
     measure!(sweep, FetchRequest 12 { topics[it in [topic]] {
         topic = it; partitions[it in [0]] { partition = it; partition_max_bytes = 1; }
     } });
+    produce(
+        sweep,
+        "90 × 1 MB with 1 MB segments",
+        &[("segment.bytes", "1048576")],
+        90,
+        &plain(1_000, 1_000)?,
+    )?;
     let throttled = Vec::from_iter((0..3_000).map(|it| format!("{it}:1"))).join(",");
-    for (name, value) in [
-        ("flush.messages", "1"),
-        ("flush.ms", "0"),
-        ("index.interval.bytes", "0"),
-        ("leader.replication.throttled.replicas", &throttled),
-        ("message.timestamp.type", "LogAppendTime"),
-        ("retention.ms", "0"),
-        ("segment.index.bytes", "12"),
-        ("segment.ms", "1"),
+    let (rolls, is_tiered) = (("segment.ms", "1"), ("remote.storage.enable", "true"));
+    // The last config names the row.
+    for configs in [
+        &[("flush.messages", "1")][..],
+        &[("flush.ms", "0")],
+        &[("follower.replication.throttled.replicas", &throttled)],
+        &[("index.interval.bytes", "0")],
+        &[("internal.segment.bytes", "300")],
+        &[("leader.replication.throttled.replicas", &throttled)],
+        &[("message.timestamp.after.max.ms", "0")],
+        &[("message.timestamp.before.max.ms", "60000")],
+        &[("message.timestamp.type", "LogAppendTime")],
+        &[rolls, ("retention.bytes", "0")],
+        &[("retention.ms", "0")],
+        &[("retention.ms", "0"), ("file.delete.delay.ms", "0")],
+        &[("segment.index.bytes", "12")],
+        &[rolls],
+        &[rolls, is_tiered, ("local.retention.bytes", "0")],
+        &[rolls, is_tiered, ("local.retention.ms", "0")],
     ] {
-        let topic = create_topic(sweep, 200, &[(name, value)])?;
+        let (topic, (name, value)) =
+            (create_topic(sweep, 200, configs)?, configs[configs.len() - 1]);
         for _ in 0..3 {
             send(sweep, &topic, 200, &events(Compression::None, 1)?)?;
         }

@@ -99,6 +99,18 @@ impl<'a> Sweep<'a> {
         Ok(())
     }
 
+    /// Sends the requests of `rows` on another connection.
+    pub(super) fn through(
+        &mut self,
+        client: Client,
+        rows: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let usual = std::mem::replace(&mut self.client, client);
+        let result = rows(self);
+        self.client = usual;
+        result
+    }
+
     /// Leaves what has happened since the previous row out of the next.
     pub(super) fn skip(&mut self) -> Result<(), String> {
         self.await_quiet().map(drop)
