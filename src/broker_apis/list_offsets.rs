@@ -68,16 +68,17 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             (partition.partition_index, part.map_err(Err))
         },
         move |exchange, outcomes| {
-            let topics = outcomes.into_topics(
-                |index, found| row(version, index, found),
-                |(name, _), partitions| ListOffsetsTopicResponse {
-                    name,
-                    partitions,
-                    ..Default::default()
-                },
-            );
-            let response = ListOffsetsResponse { topics, ..Default::default() };
-            exchange.respond::<ListOffsetsRequest>(&response);
+            outcomes.respond::<ListOffsetsRequest>(exchange, move |outcomes| {
+                let topics = outcomes.into_topics(
+                    |index, found| row(version, index, found),
+                    |(name, _), partitions| ListOffsetsTopicResponse {
+                        name,
+                        partitions,
+                        ..Default::default()
+                    },
+                );
+                ListOffsetsResponse { topics, ..Default::default() }
+            });
         },
     );
     Ok(())
