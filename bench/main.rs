@@ -25,6 +25,8 @@ enum Command {
     Suite(suite::Options),
     /// Count instructions, allocations, system calls and wakeups per request.
     Counts(suite::counts::Options),
+    /// Compare the CPU of one node with Kafka's on many kinds of work.
+    Cpu(suite::cpu::Options),
     /// Produce to any broker, and optionally fetch the records.
     Load(LoadOptions),
     /// Run the minimal server, a lower bound on any broker's cost.
@@ -113,6 +115,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
         Command::Counts(options) => suite::counts::run(&options, &|line| println!("{line}")),
+        Command::Cpu(options) => suite::cpu::run(&options, &|line| println!("{line}")),
         Command::Load(options) => load(&options),
         Command::Bare { port, data, peers } => bare::serve(&data, port, &peers),
         Command::Disk(options) => write_to_disk(&options),

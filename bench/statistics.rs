@@ -1,4 +1,4 @@
-//! Medians and ratios of results that may be missing.
+//! Medians, means and ratios of results that may be missing.
 
 pub(crate) fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
     right.filter(|right| *right > 0.0).and_then(|right| left.map(|left| left / right))
@@ -11,6 +11,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
         1 => values.get(middle).copied(),
         _ => Some((values.get(middle.checked_sub(1)?)? + values.get(middle)?) / 2.0),
     }
+}
+
+pub(crate) fn geometric_mean(values: &[f64]) -> Option<f64> {
+    let logarithms = values.iter().map(|value| value.ln()).sum();
+    ratio(Some(logarithms), Some(values.len() as f64)).map(f64::exp)
 }
 
 #[cfg(test)]

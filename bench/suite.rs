@@ -5,6 +5,7 @@ mod backlog;
 mod capacity;
 mod compaction;
 pub mod counts;
+pub mod cpu;
 mod election;
 mod events;
 mod goals;
@@ -34,8 +35,8 @@ mod transactions;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use harness::workspace_root;
@@ -51,8 +52,6 @@ use crate::machine::{machine, memory_bytes, pin_client, reserve_memory_beyond};
 use crate::servers::Target;
 
 const SMOKE_MEMORY_MB: u32 = 1_000;
-/// The directories of `target` that identify a build.
-const BUILDS: [&str; 4] = ["release", "dist", "pgo", "sim"];
 
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
@@ -109,17 +108,6 @@ pub struct Options {
 }
 
 impl Options {
-    /// The name of the build, if it is known. `chosen` is `CORELANE_BIN`.
-    fn build_name(&self, chosen: Option<&Path>) -> Option<&str> {
-        let by_path = match chosen {
-            Some(binary) => {
-                BUILDS.into_iter().find(|name| binary.parent().is_some_and(|it| it.ends_with(name)))
-            }
-            None => Some("release"),
-        };
-        self.build.as_deref().or(by_path)
-    }
-
     /// Whether `stored` makes a new measurement with the commit and machine of `origin` needless.
     fn keeps(&self, stored: &Measurement, origin: &Measurement) -> bool {
         let is_current = (&stored.commit, &stored.machine) == (&origin.commit, &origin.machine)
@@ -147,14 +135,9 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let output = options.output.clone().unwrap_or(default);
     let store = Store::open(output.join("benchmarks/results"))?;
     let mut jobs = if options.render { Vec::new() } else { plan(options)? };
-    let (machine, chosen) = (options.machine(), env::var_os("CORELANE_BIN").map(PathBuf::from));
     let is_own = |(_, setup): &Job| setup.target == Target::Corelane;
     let binary = jobs.iter().any(is_own).then(crate::servers::corelane_binary).transpose()?;
-    let commit = origin::commit(binary.as_deref().or(chosen.as_deref()));
-    let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
-    let build = options.build_name(chosen.as_deref());
-    let commit = commit + &build.map(|name| format!("+{name}")).unwrap_or_default();
-    let origin = Measurement { machine, commit, run, ..Measurement::default() };
+    let origin = origin::of_run(options.machine(), binary, options.build.as_deref());
     jobs.retain(|(load, setup)| {
         !options.keeps(&store.get(load.name, setup.name).unwrap_or_default(), &origin)
     });
@@ -169,7 +152,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let Measurement { machine, commit, .. } = origin.clone();
+        let Measurement { machine, commit, run, .. } = origin.clone();
         let result = Measurement { machine, commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
@@ -347,19 +330,6 @@ mod tests {
             assert!(needed.all(|job| jobs.contains(&id(&job))), "{}", goal.row);
         }
         assert!(jobs.iter().all(|(load, _)| *load != "acls"));
-    }
-
-    #[test]
-    fn a_result_names_the_build_that_ran() {
-        for (line, chosen, expected) in [
-            ("suite", None, Some("release")),
-            ("suite", Some("target/pgo/corelane"), Some("pgo")),
-            ("suite", Some("/usr/bin/corelane"), None),
-            ("suite --build quick", Some("target/sim/corelane"), Some("quick")),
-        ] {
-            let options = Options::parse_from(line.split(' '));
-            assert_eq!(options.build_name(chosen.map(Path::new)), expected, "{line}");
-        }
     }
 
     #[test]

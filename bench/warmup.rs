@@ -1,6 +1,11 @@
 //! When a JVM has warmed up. Its cost alone is too noisy to tell: it stays level for minutes while
 //! the JIT compiler works through its queue.
 
+use std::time::Duration;
+
+use nix::time::ClockId;
+use nix::unistd::Pid;
+
 use crate::servers::Node;
 
 /// A warm JVM spends at most this part of its CPU on compiling.
@@ -17,7 +22,10 @@ impl CpuUsage {
     pub(crate) fn of(nodes: &[Node]) -> Result<Self, String> {
         let mut usage = Self::default();
         for process in nodes.iter().flat_map(|node| &node.process) {
-            usage.total += process.cpu_seconds()?;
+            // The times in `/proc` have steps of 10 ms, which is all that a light load takes.
+            let time = ClockId::pid_cpu_clock_id(Pid::from_raw(process.pid() as i32));
+            let time = time.and_then(ClockId::now).map_err(|it| format!("a CPU clock: {it}"))?;
+            usage.total += Duration::from(time).as_secs_f64();
             usage.compiler += process.compiler_cpu_seconds();
         }
         Ok(usage)

@@ -11,15 +11,16 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("allow.everyone.if.no.acl.found", "true"),
 ];
-const ACLS: usize = 10_000;
+/// Of the topics that the client may use.
+pub(super) const ALLOWED_PREFIX: &str = "load";
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const ALL_OPERATIONS: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// Creates the ACLs, of which one applies to the loaded topics.
-pub(super) fn create(session: &Session<'_>) -> Result<(), String> {
+/// Creates `count` ACLs, of which one applies to the loaded topics.
+pub(super) fn create(session: &Session<'_>, count: usize) -> Result<(), String> {
     let allow = |user: &str, name: &str, resource_pattern_type| AclCreation {
         resource_type: TOPIC,
         resource_name: name.into(),
@@ -32,7 +33,8 @@ pub(super) fn create(session: &Session<'_>) -> Result<(), String> {
     };
     let other =
         |n: usize| allow(&format!("u{n}"), &format!("team{n}."), [LITERAL, PREFIXED][n % 2]);
-    let all: Vec<_> = (1..ACLS).map(other).chain([allow("ANONYMOUS", "load", PREFIXED)]).collect();
+    let all: Vec<_> =
+        (1..count).map(other).chain([allow("ANONYMOUS", ALLOWED_PREFIX, PREFIXED)]).collect();
     let mut client = Client::connect(session.testbed.nodes[0].address)?;
     all.chunks(1_000).try_for_each(|creations| {
         let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };

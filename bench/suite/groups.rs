@@ -17,8 +17,8 @@ const SMALL_GROUP_MEMBERS: usize = 5;
 const SMALL_GROUP_PARTITIONS: i32 = 10;
 const ROUND_SECONDS: f64 = 2.0;
 /// A tenth of the default, which would hide the broker's share of the time.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// OffsetCommit requests per CPU second.
 pub(super) fn commits(session: &mut Session<'_>) -> Result<Measurement, String> {
@@ -41,14 +41,14 @@ pub(super) fn commits(session: &mut Session<'_>) -> Result<Measurement, String> 
 }
 
 /// Connected members, and how they send heartbeats for one interval.
-struct Groups {
+pub(super) struct Groups {
     load: Load<Members>,
     plan: Plan,
 }
 
 impl Groups {
     /// Every member has its own connection.
-    fn connect(
+    pub(super) fn connect(
         testbed: &Testbed,
         names: &[Str],
         size: usize,
@@ -65,7 +65,7 @@ impl Groups {
     }
 
     /// Sends heartbeats until every member has its partitions.
-    fn converge(&mut self) -> Result<(), String> {
+    pub(super) fn converge(&mut self) -> Result<(), String> {
         self.load.work().activity = Activity::Heartbeat;
         let started = Instant::now();
         while started.elapsed() < CONVERGENCE_TIMEOUT {
@@ -78,7 +78,7 @@ impl Groups {
     }
 
     /// Otherwise the sessions would expire during a later measurement.
-    fn leave(mut self) -> Result<(), String> {
+    pub(super) fn leave(mut self) -> Result<(), String> {
         self.load.work().activity = Activity::Leave;
         let requests_max = self.load.work().count() as u64;
         self.load.run(Plan { duration: CONVERGENCE_TIMEOUT, requests_max, ..self.plan }).map(drop)

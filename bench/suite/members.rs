@@ -19,7 +19,7 @@ const COMMIT_VERSION: i16 = 10;
 const JOIN_EPOCH: i32 = 0;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 /// The default `max.poll.interval.ms`.
-const REBALANCE_TIMEOUT_MS: i32 = 300_000;
+pub(super) const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 
 /// The request that members send.
 #[derive(Clone, Copy, Debug)]

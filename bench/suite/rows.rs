@@ -328,7 +328,8 @@ const KILL: Load = last("leader-killed", "ms", |it| perf::leader_killed(it, TRIC
 pub(super) const SMALL: Load = load("small", "µs/record", |it| {
     perf::cpu(it, Perf { partitions: 6, records: 150_000, ..UNBATCHED })
 });
-const ACLS: Load = load("acls", SMALL.unit, |it| acls::create(it).and_then(|()| (SMALL.run)(it)));
+const ACLS: Load =
+    load("acls", SMALL.unit, |it| acls::create(it, 10_000).and_then(|()| (SMALL.run)(it)));
 pub(super) const MEMORY: Load = Load {
     order: Order::First,
     ..load("memory", "MB", |it| resident_megabytes(&it.testbed.nodes).map(Measurement::of))

@@ -47,22 +47,15 @@ pub(super) fn consume(session: &mut Session<'_>) -> Result<Measurement, String> 
     let duration = Duration::from_secs_f64(session.seconds(ROUND_SECONDS));
     session.rounds(|Session { testbed, .. }| {
         round += 1;
-        let join = |index| Group::new(testbed, format!("share{round}-{index}").into());
-        let mut groups = (0..count).map(join).collect::<Result<Vec<_>, _>>()?;
-        retry(|| {
-            let results: Vec<_> = groups.iter_mut().map(|it| it.heartbeat(&topic)).collect();
-            results.into_iter().collect::<Result<(), _>>()
-        })?;
-        let mut load = connect(testbed, &topic, &groups)?;
-        let plan = load.closed_loop(duration);
-        // This opens the sessions and loads the share partitions.
-        load.run(Plan { requests_max: plan.connections as u64, ..plan })?;
+        let names = Vec::from_iter((0..count).map(|index| format!("share{round}-{index}").into()));
+        let mut consumers = Consumers::join(testbed, &topic, &names, MEMBERS)?;
+        let plan = consumers.load.closed_loop(duration);
         // Half of the backlog, so that few partitions run dry.
         let requests_max = count * records / FETCH_RECORDS as u64 / 2;
         let before = testbed.cpu_seconds()?;
-        let outcome = load.run(Plan { requests_max, ..plan })?;
+        let outcome = consumers.load.run(Plan { requests_max, ..plan })?;
         let cost = (testbed.cpu_seconds()? - before) / outcome.records as f64;
-        groups.into_iter().try_for_each(Group::leave)?;
+        consumers.leave()?;
         if outcome.records == 0 {
             return Err("no record was accepted".to_owned());
         }
@@ -70,6 +63,38 @@ pub(super) fn consume(session: &mut Session<'_>) -> Result<Measurement, String> 
         let note = format!("{rate} records/s, {} per request", outcome.records / outcome.requests);
         Ok(Round { value: 1.0 / cost, cost, note })
     })
+}
+
+/// The members of share groups, with open sessions.
+pub(super) struct Consumers {
+    pub(super) load: Load<Fetchers>,
+    groups: Vec<Group>,
+}
+
+impl Consumers {
+    /// Each group has `size` members, and starts at the earliest offsets.
+    pub(super) fn join(
+        testbed: &mut Testbed,
+        topic: &Topic,
+        names: &[Str],
+        size: usize,
+    ) -> Result<Self, String> {
+        let groups = names.iter().map(|name| Group::new(testbed, name.clone(), size));
+        let mut groups = groups.collect::<Result<Vec<_>, _>>()?;
+        retry(|| {
+            let results: Vec<_> = groups.iter_mut().map(|it| it.heartbeat(topic)).collect();
+            results.into_iter().collect::<Result<(), _>>()
+        })?;
+        let mut load = connect(testbed, topic, &groups)?;
+        let plan = load.closed_loop(Duration::from_secs_f64(ROUND_SECONDS));
+        // This opens the sessions and loads the share partitions.
+        load.run(Plan { requests_max: plan.connections as u64, ..plan })?;
+        Ok(Self { load, groups })
+    }
+
+    pub(super) fn leave(self) -> Result<(), String> {
+        self.groups.into_iter().try_for_each(Group::leave)
+    }
 }
 
 struct Member {
@@ -85,11 +110,11 @@ struct Group {
 }
 
 impl Group {
-    fn new(testbed: &Testbed, id: Str) -> Result<Self, String> {
+    fn new(testbed: &Testbed, id: Str, size: usize) -> Result<Self, String> {
         let mut coordinator = Client::connect(testbed.coordinator(&id)?)?;
         coordinator.set_group_config(&id, "share.auto.offset.reset", "earliest")?;
         let member = |index| Member { id: member_id(&id, index), epoch: 0, partitions: Vec::new() };
-        Ok(Self { members: (0..MEMBERS).map(member).collect(), id, coordinator })
+        Ok(Self { members: (0..size).map(member).collect(), id, coordinator })
     }
 
     /// Sends a heartbeat for each member. Fails until the group has converged.
@@ -173,7 +198,7 @@ struct ShareSession {
 }
 
 /// One share session on each connection.
-struct Fetchers {
+pub(super) struct Fetchers {
     topic_id: TopicId,
     sessions: Vec<ShareSession>,
 }

@@ -47,8 +47,9 @@ pub(super) fn upload_and_replay(session: &mut Session<'_>) -> Result<Measurement
     session.warmup_max = session.warmup_max.min(WARMUP_MAX);
     let mut replays = Vec::new();
     let measured = session.rounds(|session| {
-        let topic = fill(session, &format!("replay{}", replays.len()), 1)?;
+        let [segment_bytes, bytes] = [SEGMENT_BYTES, PARTITION_BYTES].map(|it| session.count(it));
         let testbed = &mut *session.testbed;
+        let topic = fill(testbed, &format!("replay{}", replays.len()), segment_bytes, bytes)?;
         let before = testbed.cpu_seconds()?;
         upload(testbed, &topic)?;
         let cpu_seconds = testbed.cpu_seconds()? - before;
@@ -66,25 +67,35 @@ pub(super) fn upload_and_replay(session: &mut Session<'_>) -> Result<Measurement
     Ok(Measurement { table: column(REPLAY, &replays), ..measured })
 }
 
-/// A local topic on the only node, written back to the disk.
-fn fill(session: &mut Session<'_>, name: &str, partitions: i32) -> Result<Topic, String> {
-    let segment = session.count(SEGMENT_BYTES).to_string();
+/// A local topic with one partition on the only node, written back to the disk.
+pub(super) fn fill(
+    testbed: &mut Testbed,
+    name: &str,
+    segment_bytes: u64,
+    bytes: u64,
+) -> Result<Topic, String> {
+    let segment = segment_bytes.to_string();
     let configs = [("segment.bytes", &*segment), ("retention.ms", "-1")];
-    let topic = session.testbed.create_topic(name, partitions, &configs)?;
-    let (node, bytes) = (&session.testbed.nodes[0], session.count(PARTITION_BYTES));
-    let client = Client::connect(node.address)?;
-    prebuilt::prefill(node.address, &client, &topic, bytes * partitions as u64, &PREFILL_SHAPE)?;
+    let topic = testbed.create_topic(name, 1, &configs)?;
+    let node = &testbed.nodes[0];
+    prebuilt::prefill(
+        node.address,
+        &Client::connect(node.address)?,
+        &topic,
+        bytes,
+        &PREFILL_SHAPE,
+    )?;
     let synced = fs::File::open(node.data()).and_then(|it| Ok(rustix::fs::syncfs(it)?));
     synced.map(|()| topic).map_err(|error| format!("syncing the logs: {error}"))
 }
 
-fn upload(testbed: &mut Testbed, topic: &Topic) -> Result<(), String> {
+pub(super) fn upload(testbed: &mut Testbed, topic: &Topic) -> Result<(), String> {
     Client::connect(testbed.nodes[0].address)?.set_config(topic, ENABLE.0, ENABLE.1)?;
     await_offsets(testbed, topic, LATEST_TIERED).map(drop)
 }
 
 /// Removes the uploaded segments from the disk. Returns the local log start offsets.
-fn evict(testbed: &mut Testbed, topic: &Topic) -> Result<Vec<i64>, String> {
+pub(super) fn evict(testbed: &mut Testbed, topic: &Topic) -> Result<Vec<i64>, String> {
     Client::connect(testbed.nodes[0].address)?.set_config(topic, "local.retention.bytes", "1")?;
     let starts = await_offsets(testbed, topic, EARLIEST_LOCAL)?;
     harness::retry(TIMEOUT, POLL_INTERVAL, || match testbed.log_bytes(&topic.name) {
@@ -121,7 +132,7 @@ fn await_offsets(testbed: &mut Testbed, topic: &Topic, timestamp: i64) -> Result
 }
 
 /// Fetches as a consumer does, with one request in flight. Returns the bytes received.
-fn read(
+pub(super) fn read(
     mut client: Client,
     topic: &Topic,
     partition: i32,
