@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use harness::{reserve_ports, workspace_root};
 
-use self::loads::{Load, SETS, Set, Subject};
+use self::loads::{Load, SETS, Set};
 use self::report::Row;
-use self::trial::Trial;
+use self::trial::{Subject, Trial};
 use super::session::Session;
 use super::store::{Measurement, Store};
 use super::testbed::{Setup, Testbed};

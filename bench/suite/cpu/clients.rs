@@ -1,7 +1,7 @@
 //! `corelane produce` and `corelane consume` beside kcat. The work is the records.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ use crate::servers::{Target, corelane_binary};
 use crate::suite::store::Measurement;
 use crate::suite::testbed::Testbed;
 
+/// The arguments of `corelane` and of kcat before the topic.
+const PRODUCE: [&str; 2] = ["produce", "-P -X enable.idempotence=true -t"];
+const CONSUME: [&str; 2] = ["consume --from-beginning --until-end", "-C -o beginning -e -q -t"];
 const PARTITIONS: i32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -30,7 +33,7 @@ pub(super) fn produce(
     })
 }
 
-/// Prints a topic into a file. `corelane produce` has filled it, so both get the same batches.
+/// Prints a topic. `corelane produce` has filled it, so both get the same batches.
 pub(super) fn consume(
     trial: &mut Trial<'_>,
     records: u64,
@@ -39,10 +42,15 @@ pub(super) fn consume(
     let (lines, target) = (Lines::new(trial, records, bytes)?, trial.target);
     let topic = trial.session.testbed.replace_loaded_topic(trial.name, PARTITIONS, &[])?.name;
     lines.produce(trial.session.testbed, Target::Corelane, &topic)?;
+    run(trial.session.testbed, target, CONSUME, &topic, ('>', &lines.path))?;
+    let printed = fs::metadata(&lines.path).map_or(0, |it| it.len());
+    if printed != lines.bytes {
+        return Err(format!("{printed} of {} bytes were printed", lines.bytes));
+    }
     trial.rounds(|testbed, meter| {
-        // Otherwise the client would pay for freeing the old content.
-        lines.remove()?;
-        meter.measure(testbed, |testbed| lines.consume(testbed, target, &topic))
+        // Writing a file would be most of either client's CPU.
+        let output = ('>', Path::new("/dev/null"));
+        meter.measure(testbed, |it| run(it, target, CONSUME, &topic, output).map(|()| lines.count))
     })
 }
 
@@ -63,44 +71,28 @@ impl Lines {
     }
 
     fn produce(&self, testbed: &mut Testbed, target: Target, topic: &str) -> Result<u64, String> {
-        self.run(testbed, target, ["produce", "-P -X enable.idempotence=true -t"], topic, '<')?;
+        run(testbed, target, PRODUCE, topic, ('<', &self.path))?;
         match testbed.cluster.await_leaders(topic)?.1.iter().sum::<i64>() as u64 {
             written if written == self.count => Ok(written),
             written => Err(format!("{written} of {} records were written", self.count)),
         }
     }
+}
 
-    fn consume(&self, testbed: &Testbed, target: Target, topic: &str) -> Result<u64, String> {
-        let lines = ["consume --from-beginning --until-end", "-C -o beginning -e -q -t"];
-        self.run(testbed, target, lines, topic, '>')?;
-        match fs::metadata(&self.path).map_or(0, |it| it.len()) {
-            printed if printed == self.bytes => Ok(self.count),
-            printed => Err(format!("{printed} of {} bytes were printed", self.bytes)),
-        }
-    }
-
-    fn remove(&self) -> Result<(), String> {
-        fs::remove_file(&self.path).map_err(|error| format!("{}: {error}", self.path.display()))
-    }
-
-    /// Runs the target's client with its arguments, and redirects one stream to this file.
-    fn run(
-        &self,
-        testbed: &Testbed,
-        target: Target,
-        [own, kcat]: [&str; 2],
-        topic: &str,
-        redirection: char,
-    ) -> Result<(), String> {
-        let (program, line) = match target {
-            Target::Kafka => ("kcat".into(), kcat),
-            Target::Corelane | Target::Bare => (corelane_binary()?, own),
-        };
-        let mut command = Command::new("sh");
-        command
-            .args(["-c", &format!(r#"exec "$@" {redirection} "$0""#)])
-            .args([&self.path, &program]);
-        command.args(line.split(' ')).args([topic, "-b", &testbed.nodes[0].address.to_string()]);
-        Child::run(&mut command, TIMEOUT).map(drop)
-    }
+/// Runs the target's client with its arguments, and redirects one stream to a file.
+fn run(
+    testbed: &Testbed,
+    target: Target,
+    [own, kcat]: [&str; 2],
+    topic: &str,
+    (redirection, path): (char, &Path),
+) -> Result<(), String> {
+    let (program, line) = match target {
+        Target::Kafka => ("kcat".into(), kcat),
+        Target::Corelane | Target::Bare => (corelane_binary()?, own),
+    };
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!(r#"exec "$@" {redirection} "$0""#)]).args([path, &program]);
+    command.args(line.split(' ')).args([topic, "-b", &testbed.nodes[0].address.to_string()]);
+    Child::run(&mut command, TIMEOUT).map(drop)
 }

@@ -19,12 +19,17 @@ use crate::suite::store::Measurement;
 
 /// The members of all streams or consumer groups in a round.
 const MEMBERS: u64 = 1_000;
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("group.share.session.timeout.ms", "300000"),
+    ("group.share.max.session.timeout.ms", "300000"),
+];
 const SHARE_PARTITIONS: i32 = 6;
-const SHARE_REQUESTS: u64 = 4_000;
+const SHARE_REQUESTS: u64 = 2_000;
 const SHARE_SHAPE: BatchShape = BatchShape { record_bytes: 100, ..PREFILL_SHAPE };
 /// Twice what a ShareFetch acquires, so that no partition runs dry.
 const SHARE_BYTES_PER_REQUEST: u64 = 140_000;
-const SHARE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Shorter than the sessions, because the members send no heartbeats while they fetch.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A share group of this size fetches and accepts a backlog. The work is the accepted records.
 pub(super) fn share(trial: &mut Trial<'_>, size: u64) -> Result<Measurement, String> {

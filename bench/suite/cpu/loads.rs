@@ -3,9 +3,8 @@
 use client::requests::LATEST;
 
 use super::traffic::{BULK, CODEC, COMPACTED, Traffic, WIDE};
-use super::trial::Trial;
+use super::trial::{Subject, Trial};
 use super::{access, clients, groups, reads, scrape, topics};
-use crate::servers::Target;
 use crate::suite::object_store::Backend;
 use crate::suite::rows::CORELANE_1;
 use crate::suite::store::Measurement;
@@ -18,7 +17,7 @@ const LIMIT: f64 = 0.5;
 pub(super) const SETS: &[Set] = &[
     Set { supports_tls: true, ..set("traffic", CORELANE_1, TRAFFIC) },
     Set { supports_tls: true, ..set("requests", CORELANE_1, REQUESTS) },
-    set("groups", CORELANE_1, GROUPS),
+    set("groups", Setup { settings: groups::SETTINGS, ..CORELANE_1 }, GROUPS),
     set("acls", Setup { settings: acls::SETTINGS, ..CORELANE_1 }, ACLS),
     set("logins", Setup { secure: Some(access::scram), ..CORELANE_1 }, LOGINS),
     set("tiered", TIERING, TIERED),
@@ -142,30 +141,6 @@ pub(super) struct Load {
 }
 
 type Run = fn(&mut Trial<'_>) -> Result<Measurement, String>;
-
-/// Whose CPU is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Subject {
-    Server,
-    /// Corelane with its admin listener. Kafka needs a third-party exporter, so it does not run.
-    AdminListener,
-    /// Corelane's commands or kcat, each with a Corelane node.
-    Client,
-}
-
-impl Subject {
-    pub(super) fn targets(self) -> &'static [Target] {
-        match self {
-            Self::AdminListener => &[Target::Corelane],
-            Self::Server | Self::Client => &[Target::Corelane, Target::Kafka],
-        }
-    }
-
-    /// The program that is measured for a target.
-    pub(super) fn name(self, target: Target) -> &'static str {
-        if (self, target) == (Self::Client, Target::Kafka) { "kcat" } else { target.name() }
-    }
-}
 
 impl Load {
     /// The kernel's copies cost both servers the same, so the load has a higher limit.

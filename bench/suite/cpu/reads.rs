@@ -29,10 +29,10 @@ const REMOTE_BYTES: u64 = 1_040 << 20;
 /// Eight closed segments of the smallest size.
 const REMOTE_LOG_BYTES_MIN: u64 = 9 << 20;
 
-/// Reads the same place again and again.
+/// Reads the same place again and again, until it has what `count` full responses hold.
 pub(super) fn replay(trial: &mut Trial<'_>, count: u64, bytes: i32) -> Result<Measurement, String> {
     let (topic, records) = plain_log(trial)?;
-    trial.repeat_request(count, VERSION, &requests::fetch(&topic, 0, records / 3, bytes), fetched)
+    reread(trial, count, &requests::fetch(&topic, 0, records / 3, bytes), fetched)
 }
 
 /// The same with `read_committed`, in a log whose every second transaction is aborted.
@@ -41,7 +41,7 @@ pub(super) fn replay_with_aborts(trial: &mut Trial<'_>, count: u64) -> Result<Me
     write_transactions(trial, &topic, records)?;
     let fetch = requests::fetch(&topic, 0, records / 3, 1 << 20);
     let request = FetchRequest { isolation_level: READ_COMMITTED, ..fetch };
-    trial.repeat_request(count, VERSION, &request, |response| {
+    reread(trial, count, &request, |response| {
         let partitions = response.responses.iter().flat_map(|it| &it.partitions);
         match partitions.flat_map(|it| it.aborted_transactions.iter().flatten()).count() {
             0 => Err("a response lists no aborted transaction".to_owned()),
@@ -50,7 +50,7 @@ pub(super) fn replay_with_aborts(trial: &mut Trial<'_>, count: u64) -> Result<Me
     })
 }
 
-/// Reads at random offsets, each time on a new connection.
+/// Reads at random offsets, each time on a new connection. The work is the seeks.
 pub(super) fn seeks(trial: &mut Trial<'_>, count: u64, bytes: i32) -> Result<Measurement, String> {
     let ((topic, records), mut random) = (plain_log(trial)?, Random::new(1));
     let testbed = &trial.session.testbed;
@@ -59,16 +59,21 @@ pub(super) fn seeks(trial: &mut Trial<'_>, count: u64, bytes: i32) -> Result<Mea
     trial.repeat(count, || {
         let request = requests::fetch(&topic, 0, random.below(records as u64) as i64, bytes);
         fetched(&Client::open_transport(&address, &settings)?.call_at(VERSION, &request)?)
+            .map(|_| 1)
     })
 }
 
-/// Reads a log of this size from the object store, in fetches of 1 MiB. The work is its offsets.
+/// Reads most of a log of this size from the object store, in fetches of 1 MiB.
 pub(super) fn remote(trial: &mut Trial<'_>, bytes: u64) -> Result<Measurement, String> {
     let (reads, bytes) = (REMOTE_BYTES / bytes, trial.scaled(bytes).max(REMOTE_LOG_BYTES_MIN));
     let testbed = &mut *trial.session.testbed;
     let topic = tiered::fill(testbed, trial.name, bytes * 8 / 65, bytes)?;
     tiered::upload(testbed, &topic)?;
-    let end = tiered::evict(testbed, &topic)?[0];
+    // The servers close their segments at different offsets.
+    let end = testbed.cluster.await_leaders(&topic.name)?.1[0] * 7 / 8;
+    if tiered::evict(testbed, &topic)?[0] < end {
+        return Err(format!("records before offset {end} are still local"));
+    }
     trial.rounds(|testbed, meter| {
         meter.measure(testbed, |testbed| {
             for _ in 0..reads {
@@ -89,6 +94,27 @@ pub(super) fn batch(records: i32, transactional: Option<(i64, i16, i32)>) -> Byt
     let record = NewRecord { timestamp, value: Some(&VALUE), ..Default::default() };
     (0..records).for_each(|_| builder.append(&record));
     builder.build().bytes().clone()
+}
+
+/// A server that does not fill its responses gets more requests, as it would from a consumer.
+fn reread(
+    trial: &mut Trial<'_>,
+    count: u64,
+    request: &FetchRequest,
+    check: impl Fn(&FetchResponse) -> Result<u64, String>,
+) -> Result<Measurement, String> {
+    let batches = request.max_bytes as usize / batch(BATCH_RECORDS, None).len();
+    let wanted = trial.scaled(count) * batches as u64 * BATCH_RECORDS as u64;
+    let mut client = trial.connect()?;
+    trial.rounds(|testbed, meter| {
+        meter.measure(testbed, |_| {
+            let mut records = 0;
+            while records < wanted {
+                records += check(&client.call_at(VERSION, request)?)?;
+            }
+            Ok(wanted)
+        })
+    })
 }
 
 /// A topic with one partition, and the number of records that it is to get.
@@ -150,11 +176,12 @@ fn fetched(response: &FetchResponse) -> Result<u64, String> {
     let partition = response.responses.iter().flat_map(|it| &it.partitions).next();
     let partition = partition.ok_or("a Fetch response omits the partition")?;
     succeeded("Fetch", partition.error_code)?;
-    match &partition.records {
-        Some(Records::Bytes(bytes)) if !bytes.is_empty() => {
-            let batches = Batches::new(bytes.clone()).map_while(Result::ok);
-            Ok(batches.map(|it| it.header().record_count as u64).sum())
-        }
-        _ => Err("a Fetch response has no records".to_owned()),
+    let Some(Records::Bytes(bytes)) = &partition.records else {
+        return Err("a Fetch response has no records".to_owned());
+    };
+    let batches = Batches::new(bytes.clone()).map_while(Result::ok);
+    match batches.map(|it| it.header().record_count as u64).sum() {
+        0 => Err("a Fetch response has no whole batch".to_owned()),
+        records => Ok(records),
     }
 }

@@ -7,7 +7,6 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use protocol::{ErrorCode, Request};
 
-use super::loads::Subject;
 use crate::servers::Target;
 use crate::statistics::median;
 use crate::suite::session::{MEASURED_ROUNDS, Round, Session};
@@ -29,6 +28,30 @@ pub(super) struct Trial<'a> {
     /// The length of a round that has a rate.
     pub(super) seconds: f64,
     pub(super) admin_port: u16,
+}
+
+/// Whose CPU is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    Server,
+    /// Corelane with its admin listener. Kafka needs a third-party exporter, so it does not run.
+    AdminListener,
+    /// Corelane's commands or kcat, each with a Corelane node.
+    Client,
+}
+
+impl Subject {
+    pub(super) fn targets(self) -> &'static [Target] {
+        match self {
+            Self::AdminListener => &[Target::Corelane],
+            Self::Server | Self::Client => &[Target::Corelane, Target::Kafka],
+        }
+    }
+
+    /// The program that is measured for a target.
+    pub(super) fn name(self, target: Target) -> &'static str {
+        if (self, target) == (Self::Client, Target::Kafka) { "kcat" } else { target.name() }
+    }
 }
 
 /// Measures one part of a round.
