@@ -35,7 +35,7 @@ const MEMBERS: usize = 12;
 const ROUND_SECONDS: f64 = 2.0;
 const FETCH_VERSION: i16 = 2;
 /// The default `max.poll.records`.
-const FETCH_RECORDS: i32 = 500;
+pub(super) const FETCH_RECORDS: i32 = 500;
 const ACCEPT: i8 = 1;
 
 /// Accepted records per CPU second. In each round, new groups read the same backlog.

@@ -14,7 +14,7 @@ use crate::load::Plan;
 use crate::prebuilt::{PREFILL_SHAPE, prefill};
 use crate::suite::groups::{CONVERGENCE_TIMEOUT, Groups, HEARTBEAT_INTERVAL};
 use crate::suite::members::{LEAVE_EPOCH, REBALANCE_TIMEOUT_MS, member_id};
-use crate::suite::share::Consumers;
+use crate::suite::share::{Consumers, FETCH_RECORDS};
 use crate::suite::store::Measurement;
 
 /// The members of all streams or consumer groups in a round.
@@ -33,18 +33,18 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A share group of this size fetches and accepts a backlog. The work is the accepted records.
 pub(super) fn share(trial: &mut Trial<'_>, size: u64) -> Result<Measurement, String> {
-    let (size, requests_max) = (trial.scaled(size), trial.scaled(SHARE_REQUESTS));
+    let (size, requests) = (trial.scaled(size), trial.scaled(SHARE_REQUESTS));
     let (client, name, mut round) = (trial.connect()?, trial.name, 0);
     let testbed = &mut *trial.session.testbed;
     let topic = testbed.replace_loaded_topic(name, SHARE_PARTITIONS, &[])?;
-    let bytes = (requests_max + size) * SHARE_BYTES_PER_REQUEST;
+    let bytes = (requests + size) * SHARE_BYTES_PER_REQUEST;
     prefill(testbed.nodes[0].address, &client, &topic, bytes, &SHARE_SHAPE)?;
     trial.rounds(|testbed, meter| {
         round += 1;
         let names = [format!("{name}.{round}").into()];
         let mut consumers = Consumers::join(testbed, &topic, &names, size as usize)?;
-        let plan = Plan { requests_max, ..consumers.load.closed_loop(SHARE_TIMEOUT) };
-        let sample = meter.measure(testbed, |_| Ok(consumers.load.run(plan)?.records))?;
+        let sample =
+            meter.measure(testbed, |_| accept(&mut consumers, requests * FETCH_RECORDS as u64))?;
         consumers.leave().map(|()| sample)
     })
 }
@@ -92,6 +92,20 @@ pub(super) fn streams(trial: &mut Trial<'_>, size: u64) -> Result<Measurement, S
             Ok(groups.iter().flatten().count() as u64)
         })
     })
+}
+
+/// Fetches until this many records are accepted. A server may acquire fewer than a request allows.
+fn accept(consumers: &mut Consumers, wanted: u64) -> Result<u64, String> {
+    let (started, mut accepted) = (Instant::now(), 0);
+    while accepted < wanted {
+        let left = SHARE_TIMEOUT.checked_sub(started.elapsed());
+        let left =
+            left.ok_or_else(|| format!("only {accepted} of {wanted} records were accepted"))?;
+        let requests_max = (wanted - accepted).div_ceil(FETCH_RECORDS as u64);
+        let plan = Plan { requests_max, ..consumers.load.closed_loop(left) };
+        accepted += consumers.load.run(plan)?.records;
+    }
+    Ok(accepted)
 }
 
 /// A topic with a partition for each member of a group, and the names of each round's groups.
