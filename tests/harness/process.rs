@@ -1,7 +1,7 @@
 //! A server process that logs to a file and cannot outlive the harness.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -105,9 +105,12 @@ impl Process {
 
     /// The part of [`Process::cpu_seconds`] that a JVM's JIT compilers have used.
     pub fn compiler_cpu_seconds(&self) -> f64 {
-        let stats = thread_files(self.pid(), "stat");
-        let compilers = stats.filter(|stat| stat.contains(" CompilerThre)"));
-        compilers.filter_map(|stat| parse_cpu_seconds(&stat)).sum()
+        let nanoseconds = |thread: PathBuf| {
+            let read = |file| fs::read_to_string(thread.join(file)).ok();
+            read("comm").filter(|name| name.contains(" CompilerThre"))?;
+            read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
+        };
+        thread_directories(self.pid()).filter_map(nanoseconds).sum::<u64>() as f64 / 1e9
     }
 
     /// How often its current threads have blocked: their voluntary context switches.
@@ -225,8 +228,11 @@ fn spawn_guard(pid: u32, directory: &Path) -> std::io::Result<Child> {
 
 /// The contents of a file in `/proc` for each thread of a process.
 fn thread_files(pid: u32, file: &str) -> impl Iterator<Item = String> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    threads.flat_map(move |thread| fs::read_to_string(thread.path().join(file)))
+    thread_directories(pid).flat_map(move |thread| fs::read_to_string(thread.join(file)))
+}
+
+fn thread_directories(pid: u32) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().map(|it| it.path())
 }
 
 /// User and system time are fields 14 and 15. Field 2 is a name that may contain any character.
