@@ -101,11 +101,13 @@ fn accept(consumers: &mut Consumers, wanted: u64) -> Result<u64, String> {
         let left = SHARE_TIMEOUT.checked_sub(started.elapsed());
         let left =
             left.ok_or_else(|| format!("only {accepted} of {wanted} records were accepted"))?;
-        let requests_max = (wanted - accepted).div_ceil(FETCH_RECORDS as u64);
-        let plan = Plan { requests_max, ..consumers.load.closed_loop(left) };
-        accepted += consumers.load.run(plan)?.records;
+        let plan = consumers.load.closed_loop(left);
+        // Every member must send, or the records that it holds would block the others.
+        let requests = (wanted - accepted).div_ceil(FETCH_RECORDS as u64);
+        let requests_max = requests.max(plan.connections as u64);
+        accepted += consumers.load.run(Plan { requests_max, ..plan })?.records;
     }
-    Ok(accepted)
+    Ok(wanted)
 }
 
 /// A topic with a partition for each member of a group, and the names of each round's groups.
