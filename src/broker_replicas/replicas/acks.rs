@@ -64,6 +64,8 @@ pub(super) struct PendingAck {
     pub(super) needs_sync: bool,
     /// `acks=all`.
     pub(super) needs_all: bool,
+    /// `acks=0`.
+    pub(super) needs_none: bool,
     pub(super) log_append_time_ms: i64,
     /// Whether [`Milestone::Written`] was reported for it.
     pub(super) is_written: bool,

@@ -194,7 +194,7 @@ mod tests {
             builder.append(&NewRecord::default());
             let waiter = Waiter::Produce(Slot { request: Token::NONE, index: 0 });
             let batch = (&builder.build(), MaxTimestamp::Keep);
-            partition.append(test.shard.now, log, batch, waiter, true).unwrap();
+            partition.append(test.shard.now, log, batch, waiter, (true, false)).unwrap();
             test.shard.now.wall_ms += 600_000;
         }
         for (leader, late) in [(1, 0), (1, 1), (2, 0)] {

@@ -421,7 +421,7 @@ impl Partition {
         waiter: Waiter,
         part: &AppendPartition,
     ) -> Option<Appended> {
-        let (needs_all, origin) = (part.needs_all, part.origin.as_deref());
+        let (needs, origin) = ((part.needs_all, part.needs_none), part.origin.as_deref());
         match log.check_producer(batch.header()) {
             Ok(None) => {
                 if let Err(message) = self.producer_limit.check(now.mono, log, batch, origin) {
@@ -429,13 +429,12 @@ impl Partition {
                     // Every client retries this code, and knows that nothing was appended.
                     return Some(Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message)));
                 }
-                let code =
-                    self.append(now, log, (batch, max_timestamp), waiter, needs_all).err()?;
+                let code = self.append(now, log, (batch, max_timestamp), waiter, needs).err()?;
                 let message = (code == ErrorCode::RECORD_LIST_TOO_LARGE)
                     .then(|| format!("the batch exceeds segment.bytes of {}", log.partition()));
                 Some(Appended::rejected(code, message))
             }
-            Ok(Some(original)) => self.await_original(log, &original, waiter, needs_all),
+            Ok(Some(original)) => self.await_original(log, &original, waiter, needs),
             Err(error) => {
                 tracing::debug!(partition = %log.partition(), %error, "rejected producer batch");
                 let log_start_offset = log.log_start_offset();
@@ -461,7 +460,7 @@ impl Partition {
             TimestampType::LogAppendTime => MaxTimestamp::LogAppendTime(now.wall_ms),
         };
         let batch = markers::batch(marker, now.wall_ms);
-        self.append(now, log, (&batch, timestamp), Waiter::Marker(slot), true)?;
+        self.append(now, log, (&batch, timestamp), Waiter::Marker(slot), (true, false))?;
         if is_internal(&log.partition().topic) {
             let (producer_id, committed) = (marker.producer_id, marker.is_commit);
             self.acks.listen_to_latest(Waiter::MarkerListener { producer_id, committed });
@@ -477,7 +476,7 @@ impl Partition {
         log: &mut ManagedLog,
         (batch, max_timestamp): (&Batch, MaxTimestamp),
         waiter: Waiter,
-        needs_all: bool,
+        (needs_all, needs_none): (bool, bool),
     ) -> Result<(), ErrorCode> {
         debug_assert!(self.is_leader, "a replica that does not lead assigns offsets");
         let base_offset = log.end_offset();
@@ -498,6 +497,7 @@ impl Partition {
                 .count_appended(base_offset, batch.header().is_transactional())
                 .is_synced(),
             needs_all,
+            needs_none,
             log_append_time_ms: match max_timestamp {
                 MaxTimestamp::LogAppendTime(time) => time,
                 MaxTimestamp::CreateTime(_) | MaxTimestamp::Keep => -1,
@@ -576,7 +576,8 @@ impl Partition {
                 sink.reach(cx, ack.waiter, Milestone::Written);
             }
             sink.reach(cx, ack.waiter, Milestone::Stored);
-            let is_held = self.weak.is_held() && matches!(ack.waiter, Waiter::Produce(_));
+            let is_held =
+                self.weak.is_held() && !ack.needs_none && matches!(ack.waiter, Waiter::Produce(_));
             if self.is_replicated() && (ack.needs_all || is_held) {
                 self.acks.await_replication(ack);
             } else {
@@ -660,7 +661,7 @@ impl Partition {
         log: &mut ManagedLog,
         original: &EarlierBatch,
         waiter: Waiter,
-        needs_all: bool,
+        (needs_all, needs_none): (bool, bool),
     ) -> Option<Appended> {
         let end_offset = original.last_offset.plus(1);
         // A batch that was fetched from the previous leader has no pending acknowledgement.
@@ -672,6 +673,7 @@ impl Partition {
             end_offset,
             needs_sync: pending.unwrap_or_else(|| log.require_stored(end_offset)).is_synced(),
             needs_all,
+            needs_none,
             // Kafka returns the batch's timestamp here, whatever its type.
             log_append_time_ms: original.timestamp,
             is_written: false,

@@ -272,6 +272,17 @@ fn a_first_write_is_not_acknowledged_before_the_controller_knows_of_its_topic() 
 }
 
 #[test]
+fn a_first_write_without_an_acknowledgement_delays_no_later_request() {
+    let it = &mut cluster();
+    cut_off(it, FAULT_TIME);
+    let mut writer = Writer::new(it, 0);
+    writer.run(it, WRITE_INTERVAL_MS);
+    let next = it.send(writer.connection, 3, &protocol::ApiVersionsRequest::default());
+    it.run_ms(10);
+    assert!(it.has_response(&next));
+}
+
+#[test]
 fn a_new_controller_keeps_a_leader_that_it_has_never_heard_from() {
     for node in 0..3 {
         let it = &mut start(true);

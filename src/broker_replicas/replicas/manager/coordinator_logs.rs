@@ -134,7 +134,7 @@ impl CoordinatorLogs<'_> {
             log,
             (&batch, MaxTimestamp::Keep),
             waiter,
-            false,
+            (false, false),
         )?;
         self.0.partitions.guards_mut().release(writer);
         Ok(())
