@@ -295,6 +295,12 @@ impl Fetched {
         Self { readiness: Readiness::NONE, ..Self::rejected(ErrorCode::NONE) }
     }
 
+    /// A success that only sends the consumer to another replica.
+    pub fn redirected(to: NodeId) -> Self {
+        let details = FetchedDetails { preferred_replica: Some(to), ..FetchedDetails::default() };
+        Self { details: Some(Box::new(details)), ..Self::empty() }
+    }
+
     /// A partition that cannot be read.
     #[inline]
     pub fn rejected(error: ErrorCode) -> Self {

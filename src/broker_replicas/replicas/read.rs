@@ -316,11 +316,8 @@ fn refusal_at_end(log: &ManagedLog) -> Fetched {
 fn send_away(cx: &Context<'_>, mode: &FetchMode, part: &FetchPartition) -> Fetched {
     let state = cx.image.and_then(|it| it.partition(part.key.topic, part.key.partition));
     let leader = state.map(|it| it.leader).filter(|it| ![NodeId::NONE, cx.setup.node].contains(it));
-    if leader.is_none() || !matches!(mode.source, FetchSource::Nearest(_)) {
-        return lasting_refusal();
-    }
-    let details = FetchedDetails { preferred_replica: leader, ..FetchedDetails::default() };
-    Fetched { details: Some(Box::new(details)), ..Fetched::empty() }
+    let is_rack_aware = matches!(mode.source, FetchSource::Nearest(_));
+    leader.filter(|_| is_rack_aware).map_or_else(lasting_refusal, Fetched::redirected)
 }
 
 /// Whether a follower is sent a high watermark at once, even without records.

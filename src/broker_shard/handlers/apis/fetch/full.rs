@@ -2,12 +2,14 @@
 
 use std::vec::IntoIter;
 
-use base::{PartitionIndex, ShardId};
+use base::{LeaderEpoch, NodeId, PartitionIndex, ShardId};
 use broker_codecs::{FetchKey, FetchPosition, FetchResults, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
 use network::Sender;
 use protocol::ErrorCode;
-use shard_messages::{FetchDelay, FetchMode, FetchParams, Fetched, ReadCause, Readiness, Tally};
+use shard_messages::{
+    FetchDelay, FetchMode, FetchParams, FetchSource, Fetched, ReadCause, Readiness, Tally,
+};
 
 use super::caller::is_plausible;
 use super::response::{self, apply_max_bytes};
@@ -71,6 +73,29 @@ pub(super) fn start(
         updated: Vec::new(),
     };
     Box::new(fetch).route(exchange, partitions);
+}
+
+/// The result of a partition that has no route. An error tells a rack-aware consumer nothing if it
+/// knows the leader's epoch already, and librdkafka would then stay at this broker for good.
+#[cold]
+fn refusal(
+    node: NodeId,
+    mode: &FetchMode,
+    position: FetchPosition,
+    leader: Option<(NodeId, LeaderEpoch)>,
+    code: ErrorCode,
+) -> Fetched {
+    match leader {
+        Some((leader, epoch))
+            if code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && matches!(mode.source, FetchSource::Nearest(_))
+                && epoch.0 == position.leader_epoch
+                && ![NodeId::NONE, node].contains(&leader) =>
+        {
+            Fetched::redirected(leader)
+        }
+        _ => Fetched::rejected(code),
+    }
 }
 
 /// Authorizes a consumer first, as [`locate`] does.
@@ -151,7 +176,12 @@ impl FullFetch {
                 if let Ok((_, owner)) = route {
                     self.by_owner.push((owner, self.entries.len()));
                 }
-                let fetched = route.err().map(Fetched::rejected);
+                let fetched = route.err().map(|code| {
+                    let state =
+                        topic.ok().and_then(|it| exchange.cx.image?.partition(it.id, index));
+                    let leader = state.map(|it| (it.leader, it.leader_epoch));
+                    refusal(exchange.cx.setup.node, &self.mode, position, leader, code)
+                });
                 self.entries.push(Entry { key, position, route, fetched });
             }
         }

@@ -144,6 +144,29 @@ fn the_leader_redirects_a_consumer_to_an_in_sync_follower_in_its_rack() {
 }
 
 #[test]
+fn a_removed_replica_redirects_a_rack_aware_consumer_that_knows_the_leader_epoch() {
+    let (mut world, leader, [follower, removed]) = Brokers::running(BY_RACK);
+    change(&world.cluster, TOPIC, |record| {
+        record.replicas = Some(vec![id_of(leader), id_of(follower)]);
+        record.isr.clone_from(&record.replicas);
+        record.leader = id_of(leader);
+    });
+    world.pause(Duration::from_secs(5));
+    let epoch = partition(&world.cluster, TOPIC).leader_epoch.0;
+    let refused = (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1);
+    for (mut request, known_epoch, expected) in [
+        (fetch_near(follower, 0), epoch, (ErrorCode::NONE, id_of(leader))),
+        (fetch_near(follower, 0), epoch - 1, refused),
+        (fetch_near(follower, 0), -1, refused),
+        (client::fetch("t", 0, 0, 0), epoch, refused),
+    ] {
+        request.topics[0].partitions[0].current_leader_epoch = known_epoch;
+        let data = world.fetch_from(removed, 12, &request);
+        assert_eq!((data.error_code, data.preferred_read_replica), expected, "{request:?}");
+    }
+}
+
+#[test]
 fn an_unknown_selector_warns_and_does_not_redirect() {
     let warning = |settings| setup(0, NodeId(1), settings).config.replica_selector_warning();
     let unknown = "replica.selector.class=com.example.Selector\n";
