@@ -21,6 +21,17 @@ pub struct AppendRequest {
     pub partitions: Vec<AppendPartition>,
 }
 
+/// Which replicas must have a batch before its writer is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequiredAcks {
+    /// `acks=0`.
+    None,
+    /// `acks=1`.
+    Leader,
+    /// `acks=all`.
+    All,
+}
+
 /// One partition of an [`AppendRequest`].
 #[derive(Clone, Debug)]
 pub struct AppendPartition {
@@ -28,10 +39,8 @@ pub struct AppendPartition {
     pub key: PartitionKey,
     /// The client's batch, not yet validated: a slice of the receive buffer.
     pub records: Bytes,
-    /// `acks=all`.
-    pub needs_all: bool,
-    /// `acks=0`.
-    pub needs_none: bool,
+    /// The request's `acks`.
+    pub acks: RequiredAcks,
     /// Set if the request has a transactional id.
     pub transaction: Option<Arc<Transaction>>,
     /// Set only for a first sequence, so that other batches copy nothing.

@@ -397,8 +397,7 @@ pub fn append_request(index: i32, records: Bytes) -> AppendRequest {
     let part = AppendPartition {
         key: key(index),
         records,
-        needs_all: true,
-        needs_none: false,
+        acks: shard_messages::RequiredAcks::All,
         transaction: None,
         origin: None,
     };

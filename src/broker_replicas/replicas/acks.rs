@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use base::{NodeId, Offset, ProducerId, Token};
 use commitlog::Durability;
-use shard_messages::Appended;
+use shard_messages::{Appended, RequiredAcks};
 
 use crate::context::Context;
 use crate::mail::Requester;
@@ -62,10 +62,7 @@ pub(super) struct PendingAck {
     pub(super) end_offset: Offset,
     /// Whether its records must be synced, and not only written.
     pub(super) needs_sync: bool,
-    /// `acks=all`.
-    pub(super) needs_all: bool,
-    /// `acks=0`.
-    pub(super) needs_none: bool,
+    pub(super) acks: RequiredAcks,
     pub(super) log_append_time_ms: i64,
     /// Whether [`Milestone::Written`] was reported for it.
     pub(super) is_written: bool,
@@ -100,7 +97,7 @@ impl Acks {
     /// Adds a second waiter, for local storage only, to the append that was just added.
     pub(super) fn listen_to_latest(&mut self, waiter: Waiter) {
         let latest = self.storing.back().expect("an append was just added");
-        self.storing.push_back(PendingAck { waiter, needs_all: false, ..*latest });
+        self.storing.push_back(PendingAck { waiter, acks: RequiredAcks::Leader, ..*latest });
     }
 
     #[inline(always)]

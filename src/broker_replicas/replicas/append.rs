@@ -8,7 +8,7 @@ use bytes::Bytes;
 use commitlog::ProducerError;
 use protocol::ErrorCode;
 use records::{BatchHeader, IdleCodecs};
-use shard_messages::{AppendPartition, Appended, PartitionKey};
+use shard_messages::{AppendPartition, Appended, PartitionKey, RequiredAcks};
 
 use super::acks::{Slot, Waiter};
 use super::delegation::{Delegator, Jobs, Verdict, Worker};
@@ -442,7 +442,8 @@ fn refusal(
     if is_abandoned || partition.is_draining {
         return Some(Appended::rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER, None));
     }
-    (part.needs_all && partition.is_under_min_isr(log)).then(|| not_enough_replicas(partition, log))
+    (part.acks == RequiredAcks::All && partition.is_under_min_isr(log))
+        .then(|| not_enough_replicas(partition, log))
 }
 
 /// Refuses a batch behind a refused one, unless the log knows that it is in sequence.

@@ -194,7 +194,9 @@ mod tests {
             builder.append(&NewRecord::default());
             let waiter = Waiter::Produce(Slot { request: Token::NONE, index: 0 });
             let batch = (&builder.build(), MaxTimestamp::Keep);
-            partition.append(test.shard.now, log, batch, waiter, (true, false)).unwrap();
+            partition
+                .append(test.shard.now, log, batch, waiter, shard_messages::RequiredAcks::All)
+                .unwrap();
             test.shard.now.wall_ms += 600_000;
         }
         for (leader, late) in [(1, 0), (1, 1), (2, 0)] {

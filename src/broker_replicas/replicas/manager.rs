@@ -20,7 +20,7 @@ use io_api::FileOutcome;
 use protocol::ErrorCode;
 use shard_messages::{
     AppendRequest, FetchParams, FetchPartition, HealthCheck, Operation, PartitionKey, ReadCause,
-    Reply, Request, ShardHealth,
+    Reply, Request, RequiredAcks, ShardHealth,
 };
 use telemetry::{DataReport, TopicCounters};
 
@@ -369,7 +369,7 @@ impl ReplicaManager {
 
     #[inline(always)]
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
-        if !batch.part.needs_all {
+        if batch.part.acks != RequiredAcks::All {
             self.on_weak_write(cx, token, &batch.part);
         }
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);

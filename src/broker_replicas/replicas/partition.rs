@@ -7,7 +7,7 @@ use commitlog::{AppendError, EarlierBatch, LogState, ProducerError};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replication_rules::{Leader, is_kept_out};
-use shard_messages::{AppendPartition, Appended, WriteMarker};
+use shard_messages::{AppendPartition, Appended, RequiredAcks, WriteMarker};
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
@@ -421,7 +421,7 @@ impl Partition {
         waiter: Waiter,
         part: &AppendPartition,
     ) -> Option<Appended> {
-        let (needs, origin) = ((part.needs_all, part.needs_none), part.origin.as_deref());
+        let (acks, origin) = (part.acks, part.origin.as_deref());
         match log.check_producer(batch.header()) {
             Ok(None) => {
                 if let Err(message) = self.producer_limit.check(now.mono, log, batch, origin) {
@@ -429,12 +429,12 @@ impl Partition {
                     // Every client retries this code, and knows that nothing was appended.
                     return Some(Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message)));
                 }
-                let code = self.append(now, log, (batch, max_timestamp), waiter, needs).err()?;
+                let code = self.append(now, log, (batch, max_timestamp), waiter, acks).err()?;
                 let message = (code == ErrorCode::RECORD_LIST_TOO_LARGE)
                     .then(|| format!("the batch exceeds segment.bytes of {}", log.partition()));
                 Some(Appended::rejected(code, message))
             }
-            Ok(Some(original)) => self.await_original(log, &original, waiter, needs),
+            Ok(Some(original)) => self.await_original(log, &original, waiter, acks),
             Err(error) => {
                 tracing::debug!(partition = %log.partition(), %error, "rejected producer batch");
                 let log_start_offset = log.log_start_offset();
@@ -460,7 +460,7 @@ impl Partition {
             TimestampType::LogAppendTime => MaxTimestamp::LogAppendTime(now.wall_ms),
         };
         let batch = markers::batch(marker, now.wall_ms);
-        self.append(now, log, (&batch, timestamp), Waiter::Marker(slot), (true, false))?;
+        self.append(now, log, (&batch, timestamp), Waiter::Marker(slot), RequiredAcks::All)?;
         if is_internal(&log.partition().topic) {
             let (producer_id, committed) = (marker.producer_id, marker.is_commit);
             self.acks.listen_to_latest(Waiter::MarkerListener { producer_id, committed });
@@ -476,7 +476,7 @@ impl Partition {
         log: &mut ManagedLog,
         (batch, max_timestamp): (&Batch, MaxTimestamp),
         waiter: Waiter,
-        (needs_all, needs_none): (bool, bool),
+        acks: RequiredAcks,
     ) -> Result<(), ErrorCode> {
         debug_assert!(self.is_leader, "a replica that does not lead assigns offsets");
         let base_offset = log.end_offset();
@@ -496,8 +496,7 @@ impl Partition {
             needs_sync: log
                 .count_appended(base_offset, batch.header().is_transactional())
                 .is_synced(),
-            needs_all,
-            needs_none,
+            acks,
             log_append_time_ms: match max_timestamp {
                 MaxTimestamp::LogAppendTime(time) => time,
                 MaxTimestamp::CreateTime(_) | MaxTimestamp::Keep => -1,
@@ -536,7 +535,7 @@ impl Partition {
         {
             while let Some(ack) = self.acks.pop_replicated(log.high_watermark()) {
                 sink.replicated_by(leader.last_mover());
-                let error = match ack.needs_all && self.is_under_min_isr(log) {
+                let error = match ack.acks == RequiredAcks::All && self.is_under_min_isr(log) {
                     true => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
                     false => ErrorCode::NONE,
                 };
@@ -576,9 +575,10 @@ impl Partition {
                 sink.reach(cx, ack.waiter, Milestone::Written);
             }
             sink.reach(cx, ack.waiter, Milestone::Stored);
-            let is_held =
-                self.weak.is_held() && !ack.needs_none && matches!(ack.waiter, Waiter::Produce(_));
-            if self.is_replicated() && (ack.needs_all || is_held) {
+            let is_held = self.weak.is_held()
+                && ack.acks == RequiredAcks::Leader
+                && matches!(ack.waiter, Waiter::Produce(_));
+            if self.is_replicated() && (ack.acks == RequiredAcks::All || is_held) {
                 self.acks.await_replication(ack);
             } else {
                 committed = (!self.is_replicated()).then_some(ack.end_offset);
@@ -619,7 +619,7 @@ impl Partition {
     ) {
         self.weak.set_held(false);
         if self.is_leader {
-            for ack in self.acks.take_replicating(|it| !it.needs_all) {
+            for ack in self.acks.take_replicating(|it| it.acks != RequiredAcks::All) {
                 sink.complete(cx, ack.waiter, result(log, &ack, ErrorCode::NONE));
             }
         }
@@ -661,7 +661,7 @@ impl Partition {
         log: &mut ManagedLog,
         original: &EarlierBatch,
         waiter: Waiter,
-        (needs_all, needs_none): (bool, bool),
+        acks: RequiredAcks,
     ) -> Option<Appended> {
         let end_offset = original.last_offset.plus(1);
         // A batch that was fetched from the previous leader has no pending acknowledgement.
@@ -672,13 +672,12 @@ impl Partition {
             base_offset: original.first_offset,
             end_offset,
             needs_sync: pending.unwrap_or_else(|| log.require_stored(end_offset)).is_synced(),
-            needs_all,
-            needs_none,
+            acks,
             // Kafka returns the batch's timestamp here, whatever its type.
             log_append_time_ms: original.timestamp,
             is_written: false,
         };
-        if end_offset <= log.high_watermark() || (is_stored && !needs_all) {
+        if end_offset <= log.high_watermark() || (is_stored && acks != RequiredAcks::All) {
             return Some(result(log, &ack, ErrorCode::NONE));
         }
         match is_stored {

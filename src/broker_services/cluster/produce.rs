@@ -9,7 +9,9 @@ use bytes::Bytes;
 use network::{PeerRequest, PeerResponse};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, ProduceRequest, Records};
-use shard_messages::{AppendPartition, AppendRequest, PartitionKey, ReplyReceiver, Request};
+use shard_messages::{
+    AppendPartition, AppendRequest, PartitionKey, ReplyReceiver, Request, RequiredAcks,
+};
 
 use super::outbox::{Destination, Item};
 
@@ -52,8 +54,7 @@ impl<const CHANNEL: usize> Item for Append<CHANNEL> {
         let partitions = batch.iter().map(|append| AppendPartition {
             key: append.key,
             records: append.records.clone(),
-            needs_all: true,
-            needs_none: false,
+            acks: RequiredAcks::All,
             transaction: None,
             origin: None,
         });

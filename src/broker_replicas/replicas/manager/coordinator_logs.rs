@@ -5,7 +5,7 @@ use bytes::Bytes;
 use commitlog::{Read, ReadRequest};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
-use shard_messages::{DiskSpace, PartitionKey};
+use shard_messages::{DiskSpace, PartitionKey, RequiredAcks};
 
 use super::ReplicaManager;
 use super::verification::Verifications;
@@ -134,7 +134,7 @@ impl CoordinatorLogs<'_> {
             log,
             (&batch, MaxTimestamp::Keep),
             waiter,
-            (false, false),
+            RequiredAcks::Leader,
         )?;
         self.0.partitions.guards_mut().release(writer);
         Ok(())

@@ -4,7 +4,7 @@ use base::{Instant, Offset, Token};
 use metadata::{Cause, Image, WeakAcks};
 use protocol::health::PEER_TIMEOUT;
 use replication_rules::is_kept_out;
-use shard_messages::{AppendPartition, HealthCheck, ShardHealth};
+use shard_messages::{AppendPartition, HealthCheck, RequiredAcks, ShardHealth};
 
 use super::ReplicaManager;
 use crate::context::Context;
@@ -31,7 +31,7 @@ impl ReplicaManager {
     /// Takes a batch without `acks=all`, before it is appended.
     #[inline(always)]
     pub(super) fn on_weak_write(&mut self, cx: &Context<'_>, token: Token, part: &AppendPartition) {
-        let acks = if part.needs_none { WeakAcks::Zero } else { WeakAcks::One };
+        let acks = if part.acks == RequiredAcks::None { WeakAcks::Zero } else { WeakAcks::One };
         if !self.partitions[token].weak.has_noted(acks) {
             self.note_weak_write(cx, token, acks);
         }

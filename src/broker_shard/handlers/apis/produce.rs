@@ -16,7 +16,9 @@ use bytes::Bytes;
 use network::{Counter, RequestError, Sender, TopicAccess, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
-use shard_messages::{AppendPartition, AppendRequest, Appended, ProducerOrigin, Transaction};
+use shard_messages::{
+    AppendPartition, AppendRequest, Appended, ProducerOrigin, RequiredAcks, Transaction,
+};
 use telemetry::TopicCounters;
 
 use super::Api;
@@ -100,7 +102,11 @@ impl PendingProduce {
         refused: Option<Appended>,
     ) -> bool {
         let Self { request, appends } = self;
-        let (needs_all, needs_none) = (request.acks == ALL_IN_SYNC, request.acks == 0);
+        let acks = match request.acks {
+            ALL_IN_SYNC => RequiredAcks::All,
+            0 => RequiredAcks::None,
+            _ => RequiredAcks::Leader,
+        };
         let transaction = request.transactional_id.take().map(|id| {
             Arc::new(Transaction {
                 id,
@@ -139,14 +145,7 @@ impl PendingProduce {
                     let sequence = base_sequence(&records);
                     lacks_sequence |= sequence.is_none();
                     let origin = (sequence == Some(0)).then(|| origin(exchange));
-                    let part = AppendPartition {
-                        key,
-                        records,
-                        needs_all,
-                        needs_none,
-                        transaction,
-                        origin,
-                    };
+                    let part = AppendPartition { key, records, acks, transaction, origin };
                     Ok((owner, part))
                 });
                 appends.add((), part, || exchange.cx.mail.spares.appends.take_for(share));
@@ -157,7 +156,7 @@ impl PendingProduce {
                 exchange.count_topic(topic.id, TopicAccess::Write, bytes);
             }
         }
-        needs_all && lacks_sequence
+        acks == RequiredAcks::All && lacks_sequence
     }
 
     fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
