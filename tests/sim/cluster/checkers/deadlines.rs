@@ -1,7 +1,9 @@
 //! Every request ends by its deadline, whatever has become of the other nodes.
 //!
 //! A request's clock starts when it is fully sent and the previous response on its connection has
-//! arrived. It restarts after the broker itself was paused, isolated or starting.
+//! arrived. It restarts after the broker itself was paused, isolated or starting. A leader may
+//! hold a write with `acks=1` while its peers are silent (decision 0106), so they restart that clock
+//! too. Kafka does not apply the request's timeout to such a write either.
 //!
 //! With a small memory budget a request may wait unread behind others of its kind, so its clock
 //! also restarts whenever one of those makes progress. Admin requests never excuse data requests.
@@ -9,7 +11,7 @@
 use base::{Duration, Instant};
 use sim_driver::ClientSocket;
 
-use crate::cluster::burst::{BurstRequest, Mix};
+use crate::cluster::burst::{BurstRequest, Expected, Mix};
 use crate::cluster::plan::Plan;
 use crate::node::NodeLimits;
 use crate::violation::{Violation, ensure};
@@ -92,6 +94,12 @@ impl Deadlines {
         active_at: Instant,
     ) -> Result<(), Violation> {
         let Node { serving_since, reachable_at, data_busy_until, busy_until } = self.nodes[node];
+        let reachable_at = match request.expected {
+            Expected::Produce { acks: 1, .. } => {
+                self.nodes.iter().map(|it| it.reachable_at).fold(reachable_at, Instant::max)
+            }
+            _ => reachable_at,
+        };
         let since =
             serving_since.unwrap_or(active_at + STARTUP_MAX).max(reachable_at).max(active_at);
         let since = since.max(if mix.is_data() { data_busy_until } else { busy_until });
