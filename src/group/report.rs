@@ -104,12 +104,16 @@ impl GroupCoordinator {
                 (visits, last) = (visits.saturating_sub(1 + members), Some(id));
                 *report.counts.entry((kind, state)).or_default() += 1;
                 report.omitted += 1;
-                let Some(&(idlest, place)) = report.idle_groups.last() else { continue };
-                let (idleness, cost) = self.idleness(now_ms, id, members);
-                visits = visits.saturating_sub(cost);
-                if idleness >= idlest {
+                let idler = report.idle_groups.last().and_then(|&(idlest, place)| {
+                    let (idleness, cost) = self.idleness(now_ms, id, members);
+                    visits = visits.saturating_sub(cost);
+                    (idleness < idlest).then_some((idleness, idlest, place))
+                });
+                let Some((idleness, idlest, place)) = idler else {
+                    let offsets = self.offsets.store().of(id);
+                    report.offsets_omitted += offsets.map_or(0, |it| it.len() as u64);
                     continue;
-                }
+                };
                 report.idle_groups.remove(&(idlest, place));
                 drop_offsets(report, place);
                 let (summary, mut left) = ((kind, state, members), visits / VISITS_PER_OFFSET);
@@ -213,21 +217,20 @@ fn make_room(report: &mut Groups, is_share: bool, idleness: Idleness, count: usi
         && let Some(&(idlest, index)) = report.idle_offsets[usize::from(is_share)].last()
         && idlest > idleness
     {
-        let dropped = drop_offsets(report, index);
-        report.offsets_omitted += if is_share { 0 } else { dropped as u64 };
+        drop_offsets(report, index);
     }
 }
 
-/// Returns how many the listed group had.
-fn drop_offsets(report: &mut Groups, index: usize) -> usize {
+fn drop_offsets(report: &mut Groups, index: usize) {
     let group = &mut report.listed[index];
     let count = std::mem::take(&mut group.offsets).len();
     report.idle_offsets[usize::from(group.is_share())].remove(&(group.idleness, index));
-    match group.is_share() {
-        true => report.share_partitions_listed -= count,
-        false => report.offsets_listed -= count,
+    if group.is_share() {
+        report.share_partitions_listed -= count;
+    } else {
+        report.offsets_listed -= count;
+        report.offsets_omitted += count as u64;
     }
-    count
 }
 
 /// A part of a group's offsets would understate its lag.

@@ -79,6 +79,7 @@ fn idle_groups_give_way_to_those_with_members_or_recent_commits() {
     };
     let (groups, _) = report(&world, 1, with_room(2));
     assert_eq!((&*listed(&groups), groups.omitted, groups.offsets_listed), ("e0 c2", 3, 2));
+    assert_eq!(groups.offsets_omitted, 3);
     let (groups, _) = report(&world, 1, Groups { offsets_listed: 19_997, ..Groups::default() });
     assert_eq!((&*listed(&groups), groups.offsets_omitted), ("a1 b0 c2 d0 e0", 2));
 }

@@ -191,10 +191,17 @@ impl Fields {
 /// without a value, or with an empty list or mapping, is absent.
 fn parse_mapping(text: &str) -> Result<BTreeMap<String, Field>, String> {
     let mut parser = Parser::new_from_str(text);
-    let (mut values, mut anchors) = (BTreeMap::new(), BTreeMap::new());
-    let (mut depth, mut key, mut was_start) = (0, None, false);
+    let (mut values, mut anchors) = (BTreeMap::<String, Field>::new(), BTreeMap::new());
+    let (mut depth, mut key, mut was_start) = (0, None::<(String, usize)>, false);
     loop {
-        let (event, position) = parser.next_token().map_err(|error| error.to_string())?;
+        let (event, position) = parser.next_token().map_err(|error| {
+            // The parser can notice a mistake some lines later.
+            let read = values.iter().map(|(name, it)| (it.line, name));
+            match read.chain(key.iter().map(|(name, line)| (*line, name))).max() {
+                Some((line, name)) => format!("{error}, in or after {name} (line {line})"),
+                None => error.to_string(),
+            }
+        })?;
         let at_line = |problem: &str| format!("line {}: {problem}", position.line());
         let is_literal = matches!(event, Event::Scalar(_, TScalarStyle::Literal, ..));
         let is_start = matches!(event, Event::MappingStart(..) | Event::SequenceStart(..));
