@@ -91,5 +91,5 @@ pub struct DiskLimits {
     /// For how long a thread opens, renames and removes files before it offers its CPU to others.
     pub metadata_slice: Option<Duration>,
     /// Whether a sync on ext4 first lets the running transfers end, so that its commit is short.
-    pub drains_before_syncs: bool,
+    pub empties_queue_before_syncs: bool,
 }

@@ -36,7 +36,7 @@ const STALLED_DIVISOR: usize = 16;
 /// Created once per node.
 #[derive(Debug)]
 pub struct SharedState {
-    /// Of the logs and their disks.
+    /// The memory and disk budgets that all logs share.
     pub(crate) logs: LogBudgets,
     /// `corelane.set.aside.bytes`, and the files that use it.
     pub set_aside: SetAsideFiles,

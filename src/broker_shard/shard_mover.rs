@@ -12,7 +12,7 @@ const QUIET_WAIT: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// That time starts once the replica's queued batches are appended, for which it waits this long.
 /// On an overloaded shard the queue never empties by itself.
-const DRAIN_MAX: Duration = Duration::from_secs(2);
+const EMPTYING_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct ShardMover {
@@ -35,7 +35,7 @@ enum Stage {
     /// The source waits, until this time, for the replica to be free.
     Waiting(Instant),
     /// It also holds new appends, while the earlier ones leave their queue.
-    Draining(Instant),
+    Emptying(Instant),
     /// It holds new appends, while their file operations end.
     Pausing(Instant),
     Departed,
@@ -83,18 +83,18 @@ impl ShardMover {
                 role.stage = Stage::Departed;
                 return Some(Departure::Release);
             }
-            Stage::Draining(_) if matches!(mobility, Mobility::Busy | Mobility::Free) => {
+            Stage::Emptying(_) if matches!(mobility, Mobility::Busy | Mobility::Free) => {
                 role.stage = Stage::Pausing(now + PAUSE_MAX);
                 return None;
             }
-            Stage::Waiting(until) | Stage::Draining(until) | Stage::Pausing(until)
+            Stage::Waiting(until) | Stage::Emptying(until) | Stage::Pausing(until)
                 if now < until && mobility != Mobility::Fixed =>
             {
                 return None;
             }
             Stage::Waiting(_) if mobility != Mobility::Fixed => {
                 role.stage = match mobility {
-                    Mobility::Draining => Stage::Draining(now + DRAIN_MAX),
+                    Mobility::AppendsQueued => Stage::Emptying(now + EMPTYING_MAX),
                     _ => Stage::Pausing(now + PAUSE_MAX),
                 };
                 return Some(Departure::Pause);
@@ -143,7 +143,7 @@ impl ShardMover {
     #[inline]
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         match self.role.as_ref()?.stage {
-            Stage::Waiting(until) | Stage::Draining(until) | Stage::Pausing(until) => Some(until),
+            Stage::Waiting(until) | Stage::Emptying(until) | Stage::Pausing(until) => Some(until),
             _ => None,
         }
     }
@@ -159,7 +159,7 @@ mod tests {
     use broker_replicas::fixture::key;
 
     use super::Departure::{Pause, Refuse, Release};
-    use super::Mobility::{Busy, Draining, Fixed, Free};
+    use super::Mobility::{AppendsQueued, Busy, Fixed, Free};
     use super::*;
 
     #[test]
@@ -181,17 +181,20 @@ mod tests {
                 (220, Busy, level, Some(Refuse)),
             ],
             &[
-                (200, Draining, level, Some(Pause)),
-                (900, Draining, level, None),
+                (200, AppendsQueued, level, Some(Pause)),
+                (900, AppendsQueued, level, None),
                 (901, Busy, level, None),
                 (920, Free, level, Some(Release)),
             ],
             &[
-                (200, Draining, level, Some(Pause)),
+                (200, AppendsQueued, level, Some(Pause)),
                 (901, Busy, level, None),
                 (921, Busy, level, Some(Refuse)),
             ],
-            &[(200, Draining, level, Some(Pause)), (2_200, Draining, level, Some(Refuse))],
+            &[
+                (200, AppendsQueued, level, Some(Pause)),
+                (2_200, AppendsQueued, level, Some(Refuse)),
+            ],
         ] {
             let mut mover = ShardMover::default();
             mover.prepare(Instant::ZERO, change, Offset(7));

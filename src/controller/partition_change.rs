@@ -352,10 +352,9 @@ impl<'a> PartitionChange<'a> {
         let replicas = self.assignment.replicas.iter().copied();
         let rank = |replica: &NodeId| self.image.rank(*replica, partition);
         let wanted = match self.election {
-            Election::Preferred => replicas
-                .clone()
-                .next()
-                .filter(|it| rank(it) < metadata::Rank::Unreachable && !self.image.is_drained(*it)),
+            Election::Preferred => replicas.clone().next().filter(|it| {
+                rank(it) < metadata::Rank::Unreachable && !self.image.is_barred_from_leading(*it)
+            }),
             Election::Successor(successor) => Some(successor),
             _ => None,
         };

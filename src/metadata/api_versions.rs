@@ -70,7 +70,7 @@ pub fn api_versions(
             });
         }
     }
-    // The first release of Corelane connects only to peers that list this. Kafka never sees it.
+    // Corelane's own client recognises a Corelane node by this feature. Kafka never sees it.
     if *request.client_software_name == *SOFTWARE_NAME {
         response.supported_features.push(SupportedFeatureKey {
             name: SOFTWARE_NAME.into(),

@@ -59,7 +59,7 @@ pub enum Remedy {
     Lifted,
     /// It moves the broker's leaders. Release 0.4.0 reads this as a report, and so its leaders
     /// keep the broker in their ISRs too.
-    Drain,
+    MoveLeaders,
     /// It also removes the broker from the ISRs that can spare it.
     Demote,
 }
@@ -124,7 +124,7 @@ impl Cause {
 
     /// The remedy that fits it.
     pub fn remedy(self) -> Remedy {
-        if self.rank() < Rank::Impaired { Remedy::Drain } else { Remedy::Demote }
+        if self.rank() < Rank::Impaired { Remedy::MoveLeaders } else { Remedy::Demote }
     }
 
     /// Its name in records, logs and metric labels.
@@ -137,7 +137,7 @@ impl Remedy {
     const NAMES: [(Self, &str); 4] = [
         (Self::Report, "reported"),
         (Self::Lifted, "lifted"),
-        (Self::Drain, "drained"),
+        (Self::MoveLeaders, "drained"),
         (Self::Demote, "demoted"),
     ];
 }
@@ -173,7 +173,7 @@ impl Demotion {
 
     /// False if the controller only names the broker.
     pub fn is_enforced(&self) -> bool {
-        matches!(self.remedy, Remedy::Drain | Remedy::Demote)
+        matches!(self.remedy, Remedy::MoveLeaders | Remedy::Demote)
     }
 
     /// The fitness of the replicas that it covers, if it is enforced.
@@ -182,7 +182,7 @@ impl Demotion {
             // A controller of release 0.4.0 shrinks the ISRs for every cause, and a leader that
             // disagreed would expand them again at once.
             Remedy::Demote => self.cause.rank().max(Rank::Impaired),
-            Remedy::Report | Remedy::Lifted | Remedy::Drain => Rank::Unreachable,
+            Remedy::Report | Remedy::Lifted | Remedy::MoveLeaders => Rank::Unreachable,
         }
     }
 

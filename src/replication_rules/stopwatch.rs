@@ -71,7 +71,7 @@ impl Stopwatch {
 
     /// The last measurement, or the current one if that is longer already.
     pub(crate) fn latest(&self, now: Instant) -> Duration {
-        self.last.max(now.since(self.since) * u32::from(self.state == State::Running))
+        if self.state == State::Running { self.last.max(now.since(self.since)) } else { self.last }
     }
 
     /// Takes a complete measurement once. `missing` is the log end if the follower is behind it.

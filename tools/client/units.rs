@@ -47,7 +47,7 @@ pub fn whole_millis(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, 
     move |text| whole(millis(text), &range, "milliseconds, or a duration such as 2s")
 }
 
-/// The same for a size.
+/// A parser of a size in bytes within the range.
 pub fn bytes_in(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, String> + Clone {
     move |text| whole(size(text).map(|it| it as f64), &range, "bytes, or a size such as 64KiB")
 }

@@ -96,7 +96,7 @@ impl DiskThrottle {
 
     /// Performs the sync of a file or directory.
     pub(super) fn sync<R>(&self, clock: Clock, call: impl FnOnce() -> R) -> R {
-        if self.state.with(|state| state.limits.drains_before_syncs) {
+        if self.state.with(|state| state.limits.empties_queue_before_syncs) {
             self.gate.sync(|| clock.mono(), call)
         } else {
             call()

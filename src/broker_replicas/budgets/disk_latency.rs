@@ -30,7 +30,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The kernel would let a thread that creates or removes logs keep a shard's CPU for milliseconds.
 const METADATA_SLICE: Duration = Duration::from_micros(200);
 /// A disk with a higher base latency would be idle for long during the round trips of a sync.
-const DRAINED_BASE_MAX: Duration = Duration::from_millis(12);
+const EMPTIED_QUEUE_BASE_MAX: Duration = Duration::from_millis(12);
 
 /// What the limits must leave room for.
 #[derive(Clone, Copy, Debug)]
@@ -133,8 +133,8 @@ impl DiskLatency {
             read_rate: read_rate.map(|it| it as u64),
             readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
             metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
-            drains_before_syncs: demand.read_floor.is_some()
-                && self.base <= DRAINED_BASE_MAX
+            empties_queue_before_syncs: demand.read_floor.is_some()
+                && self.base <= EMPTIED_QUEUE_BASE_MAX
                 && (self.behind_until..self.calm_at).contains(&now),
         }
     }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn syncs_drain_only_a_recent_queue_that_delays_producers() {
+    fn syncs_empty_only_a_recent_queue_that_delays_producers() {
         let (idle, behind) =
             (Demand { read_floor: None, ..BUSY }, Demand { is_behind: true, ..BUSY });
         for (ms, calm_steps, demand, expected) in [
@@ -313,17 +313,17 @@ mod tests {
             let mut disk = Disk::default();
             disk.step(ms, demand);
             (0..calm_steps).for_each(|_| disk.step(1, demand));
-            assert_eq!(disk.limits.drains_before_syncs, expected, "{ms} ms, {calm_steps}");
+            assert_eq!(disk.limits.empties_queue_before_syncs, expected, "{ms} ms, {calm_steps}");
         }
     }
 
     #[test]
-    fn syncs_do_not_drain_a_distant_disk() {
+    fn syncs_do_not_empty_the_queue_of_a_distant_disk() {
         for (base_ms, expected) in [(4, true), (15, false)] {
             let mut disk = Disk::default();
             disk.latency.base = Duration::from_millis(base_ms);
             disk.step(40, BUSY);
-            assert_eq!(disk.limits.drains_before_syncs, expected, "{base_ms} ms");
+            assert_eq!(disk.limits.empties_queue_before_syncs, expected, "{base_ms} ms");
         }
     }
 

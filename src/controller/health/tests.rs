@@ -330,7 +330,7 @@ fn a_controller_that_keeps_pausing_still_finds_a_slow_broker() {
 fn a_closed_listener_only_moves_leaders_and_only_if_no_client_arrives() {
     type Idle = fn(Duration) -> Option<Duration>;
     let cases: [(&str, &[i32], Idle, &[Remedy]); 5] = [
-        ("nobody reaches it", &[1], Some, &[Remedy::Drain]),
+        ("nobody reaches it", &[1], Some, &[Remedy::MoveLeaders]),
         ("clients reach it", &[1], |_| Some(Duration::ZERO), &[]),
         ("it runs release 0.4.0", &[1], |_| None, &[Remedy::Report]),
         ("nobody reaches two", &[1, 2], Some, &[Remedy::Report; 2]),
@@ -340,7 +340,7 @@ fn a_closed_listener_only_moves_leaders_and_only_if_no_client_arrives() {
         let mut world = World::new(3, 2, &[&[1, 2, 3]]);
         world.close(20, closed, idle);
         assert_eq!(Vec::from_iter(world.image.demotions().map(|it| it.remedy)), expected, "{case}");
-        let leader = if expected == [Remedy::Drain] { 2 } else { 1 };
+        let leader = if expected == [Remedy::MoveLeaders] { 2 } else { 1 };
         assert_eq!(world.state(0), (leader, vec![1, 2, 3]), "{case}");
         assert!(crate::balance_leaders(&world.params, &world.image).records.is_empty(), "{case}");
     }

@@ -54,7 +54,7 @@ impl Image {
 
     /// Whether the controller keeps leadership off a broker in maintenance. It does not if replicas
     /// were reordered, because release 0.3.0 elects the broker before it deletes the record.
-    pub fn is_drained(&self, broker: NodeId) -> bool {
+    pub fn is_barred_from_leading(&self, broker: NodeId) -> bool {
         self.demotions.maintenance.get(&broker) == Some(&false)
     }
 

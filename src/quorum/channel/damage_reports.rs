@@ -12,7 +12,8 @@ use shard_messages::{Message, Request};
 
 /// The shortest time between two requests to a shard.
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// That time during the checks after a start, because reassignments wait for their end.
+/// The shortest time between two requests during the checks after a start. Reassignments wait for
+/// the end of those checks.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
 /// A start that takes fewer rounds than this is not reported, so that it writes no metadata.
 const UNREPORTED_ROUNDS: u32 = 5;

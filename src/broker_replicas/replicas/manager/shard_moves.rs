@@ -33,7 +33,7 @@ pub enum Mobility {
     /// File operations or requests are in progress.
     Busy,
     /// Batches wait to be validated or appended, and a new one would wait behind them.
-    Draining,
+    AppendsQueued,
     Free,
 }
 
@@ -98,7 +98,7 @@ impl ReplicaManager {
             return Mobility::Fixed;
         };
         if self.backlog.contains(key) || self.appender.has_queue(token) {
-            return Mobility::Draining;
+            return Mobility::AppendsQueued;
         }
         let is_busy = self.verifier.holds_batches(token)
             || self.operations.waits_for(token)

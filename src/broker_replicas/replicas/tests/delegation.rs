@@ -154,7 +154,10 @@ fn batches_are_appended_in_their_order_of_arrival_and_delay_no_other_partition()
     node.owner.produce(1, 9, batch(b"another partition"));
     node.produce(batches.clone());
     assert_eq!((node.offsets(), &node.sent[..]), (vec![0], &[1, 2, 3][..]));
-    assert_eq!(node.owner.replicas.mobility(&node.owner.shard.cx(), key(0)), Mobility::Draining);
+    assert_eq!(
+        node.owner.replicas.mobility(&node.owner.shard.cx(), key(0)),
+        Mobility::AppendsQueued
+    );
     node.finish(3);
     node.finish(2);
     assert!(node.turn(1) && node.replies.is_empty(), "a turn validates one slice");
