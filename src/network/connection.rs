@@ -10,7 +10,7 @@ use sasl::ServerSession;
 
 use crate::activity::Activity;
 use crate::arrivals::Arrivals;
-use crate::budget::{Account, MemoryBudget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
+use crate::budget::{Account, MemoryBudget, Need, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES, lists_all_topics};
 use crate::context::Client;
 use crate::frames::{FrameError, Frames};
@@ -421,7 +421,7 @@ impl Connection {
         if self.frames.missing_bytes(claim.length) == 0 {
             self.admission = Admission::Admitted(claim);
         } else {
-            self.frames.reserve(claim.length.min(ORDINARY_REQUEST_BYTES_MAX));
+            self.frames.reserve(claim.length);
             self.admission = Admission::Receiving(claim);
         }
     }
