@@ -28,6 +28,9 @@ const VERSION_MEMBER_EPOCHS: i16 = 9;
 /// The TxnOffsetCommit version that has both of the above.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
+/// Encoding and copying this much metadata takes as long as a further offset.
+const METADATA_BYTES_PER_OFFSET: usize = 256;
+
 impl OffsetManager {
     /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
     pub(super) fn begin_commit(
@@ -65,13 +68,22 @@ impl OffsetManager {
         while let (topic, first) = commit.next
             && let Some(requested) = request.topics.get(topic)
         {
-            let rest = requested.partitions.len() - first;
-            let end = first + rest.min(room);
+            let mut end = first;
+            while room > 0
+                && let Some(partition) = requested.partitions.get(end)
+            {
+                let metadata_bytes = partition.committed_metadata.as_ref().map_or(0, |it| it.len());
+                room = room.saturating_sub(1 + metadata_bytes / METADATA_BYTES_PER_OFFSET);
+                end += 1;
+            }
             let slice = &mut results[topic].partitions[first..end];
             self.check_offsets(turn, request, requested, slice, commit);
             commit.next = (topic, end);
+            if end < requested.partitions.len() {
+                return None;
+            }
             // A topic without partitions counts too.
-            room = room.checked_sub(rest.max(1))?;
+            room = room.checked_sub(usize::from(end == 0))?;
             commit.next = (topic + 1, 0);
         }
         if !commit.accepted.is_empty() {

@@ -196,3 +196,14 @@ fn a_commit_that_fits_only_when_compressed_takes_several_turns() {
         assert_eq!(stored(&world), usize::from(code == NONE));
     }
 }
+
+#[test]
+fn long_metadata_shortens_the_slices() {
+    let mut world = wide();
+    let offsets = Vec::from_iter((0..200).map(|it| (TOPIC, it, 1)));
+    let mut commit = commit_request("g", "", -1, &offsets);
+    let partitions = commit.topics.iter_mut().flat_map(|it| &mut it.partitions);
+    partitions.for_each(|it| it.committed_metadata = Some("m".repeat(4_096).into()));
+    write(&mut world, 9, GroupRequest::Commit(commit.into()));
+    assert_eq!(stored(&world), offsets.len());
+}
