@@ -6,11 +6,28 @@ use base::{CompactSort, TopicId, order_of};
 use protocol::Str;
 
 use crate::assignor::{Partition, TopicNames};
-use crate::message::own;
+
+/// A name that stays in a group's index after its member has left keeps this many alive.
+const NAMES_PER_ALLOCATION: usize = 16;
 
 /// Sorts and copies names, so that they do not keep a request's frame alive.
 pub(crate) fn topic_names(names: &[Str]) -> TopicNames {
-    sorted_names(names.iter()).into_iter().map(own).collect()
+    own_all(&sorted_names(names.iter())).into()
+}
+
+/// Copies names into shared allocations, which makes them quicker to clone and to compare in order.
+pub(crate) fn own_all(names: &[&Str]) -> Vec<Str> {
+    let mut copies = Vec::with_capacity(names.len());
+    for names in names.chunks(NAMES_PER_ALLOCATION) {
+        let mut text = String::with_capacity(names.iter().map(|it| it.len()).sum());
+        names.iter().for_each(|it| text.push_str(it));
+        let (text, mut end) = (Str::from(text), 0);
+        copies.extend(names.iter().map(|name| {
+            end += name.len();
+            text.slice_ref(&text[end - name.len()..end])
+        }));
+    }
+    copies
 }
 
 /// Sorts a subscription and removes repeated names, which saves its coordinator that work.

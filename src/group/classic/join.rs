@@ -13,6 +13,7 @@ use crate::message::{
     GroupEnvelope, GroupReply, JOIN_VERSION_ID_REQUIRED, join_error, own, protocol_name_for,
     sync_error,
 };
+use crate::partitions::own_all;
 use crate::record::STRING_BYTES_MAX;
 use crate::turn::Machine;
 
@@ -290,9 +291,9 @@ pub(crate) fn validate(
 }
 
 pub(crate) fn read(envelope: &GroupEnvelope, request: &JoinGroupRequest, ticket: Token) -> Join {
-    let protocols = request.protocols.iter();
-    let protocols =
-        protocols.map(|it| (own(&it.name), Bytes::copy_from_slice(&it.metadata))).collect();
+    let names = own_all(&Vec::from_iter(request.protocols.iter().map(|it| &it.name)));
+    let metadata = request.protocols.iter().map(|it| Bytes::copy_from_slice(&it.metadata));
+    let protocols = names.into_iter().zip(metadata).collect();
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
         // Version 0 has one timeout for both.
         _ if envelope.version == 0 => request.session_timeout_ms,
