@@ -48,6 +48,9 @@ impl<T> Denied<T> {
     }
 
     fn merge_into(self, results: &mut Vec<T>) {
+        if self.0.is_empty() {
+            return;
+        }
         let mut allowed = std::mem::take(results).into_iter();
         for (position, result) in self.0 {
             results.extend(allowed.by_ref().take(position.saturating_sub(results.len())));

@@ -235,7 +235,7 @@ fn alter_each<'a, C: Copy>(
             (is_repeated[first], is_repeated[index]) = (first != index, first != index);
         }
     }
-    let (mut records, mut results) = (Vec::new(), Vec::new());
+    let (mut records, mut results) = (Vec::new(), Vec::with_capacity(names.len()));
     for ((code, name, configs), is_repeated) in resources.zip(is_repeated) {
         let result = if is_repeated {
             let message = "The request lists this resource twice.";

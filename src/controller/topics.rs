@@ -335,6 +335,7 @@ pub fn delete_topics(
         });
     }
     let mut records = Vec::new();
+    results.reserve(targets.ids.len() + targets.names.len());
     let mut to_delete: SortedMap<TopicId, &Topic> = SortedMap::new();
     for id in targets.ids {
         match image.topic(id) {

@@ -27,6 +27,7 @@ use Handler::{
 
 /// A created topic's result lists about this many configs.
 const ELEMENTS_PER_TOPIC: usize = 32;
+const INCREMENTAL_CONFIGS_FLEXIBLE_VERSION: i16 = 1;
 const TOPICS_PER_TURN: Tunable = Tunable::new("created topics", 1, 128);
 
 type Entry = (&'static ApiDescriptor, Handler);
@@ -318,8 +319,18 @@ fn tokens<'a>(cx: &'a WriteContext<'_>, frame: &RequestFrame) -> Tokens<'a> {
 }
 
 fn names_only_loggers(frame: &RequestFrame) -> bool {
-    let Ok(IncrementalAlterConfigsRequest { resources, .. }) = frame.body() else { return false };
     let code = ResourceType::BrokerLogger.code();
+    // The first resource usually decides, which saves decoding a large request again.
+    let is_flexible = frame.version >= INCREMENTAL_CONFIGS_FLEXIBLE_VERSION;
+    let starts_with_logger = frame.read_body(|body| {
+        let mut body = body.clone();
+        let count = body.array(is_flexible, "Resources").ok()?;
+        (body.i8().ok()? == code).then_some(count)
+    });
+    if !starts_with_logger {
+        return false;
+    }
+    let Ok(IncrementalAlterConfigsRequest { resources, .. }) = frame.body() else { return false };
     !resources.is_empty() && resources.iter().all(|resource| resource.resource_type == code)
 }
 
