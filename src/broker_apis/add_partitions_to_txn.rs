@@ -64,12 +64,14 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         });
         let parts = Vec::from_iter(parts);
         fan_out(exchange, parts, move |exchange, outcomes| {
+            // Added partitions have one result, so it also applies to those that were repeated.
             let build = move |_: Access<'_>| {
                 let for_version =
                     |code| fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION);
                 response(
                     version,
-                    outcomes.map(|(it, codes)| result(it, codes.into_iter().map(for_version))),
+                    outcomes
+                        .map(|(it, codes)| result(it, codes.into_iter().map(for_version).cycle())),
                 )
             };
             compute(exchange, elements, build, |it, response| {
@@ -118,6 +120,9 @@ fn checked(
     }
     if partitions.len() < errors.len() {
         return Err(errors);
+    }
+    if !transaction.verify_only {
+        partitions = txn::sorted(partitions).into();
     }
     Ok(AddPartitions {
         transactional_id: transaction.transactional_id.clone(),

@@ -1,18 +1,25 @@
 //! DeleteRecords: each partition's owner moves its log start offset.
 
+use std::sync::Arc;
+
+use ::metadata::Image;
+use acl::Access;
 use acl::Operation::Delete;
 use acl::Resource::Topic;
-use base::{Offset, PartitionIndex};
+use base::{NodeId, Offset, PartitionIndex};
 use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use config::policy::Action;
 use network::{RequestError, descriptor};
 use protocol::delete_records_request::DeleteRecordsTopic;
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
-use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
+use protocol::{
+    ApiKey, DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame,
+};
 use shard_messages::DeleteRecords;
 
 pub(crate) const API: Api = Api {
@@ -23,18 +30,44 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
+type Checked = (Result<(), ErrorCode>, DeleteRecordsTopic);
+
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DeleteRecordsRequest = frame.body()?;
-    exchange.set_timeout(request.timeout_ms, true);
     let topics = request.topics.into_iter().map(|topic| (check(exchange, &topic.name), topic));
     let topics = Vec::from_iter(topics);
-    // Kafka Streams trims its repartition topics twice a minute.
-    let allowed = topics.iter().filter(|(verdict, _)| verdict.is_ok()).map(|(_, topic)| topic);
-    let (mut routine, others): (Vec<_>, Vec<_>) =
-        allowed.partition(|it| it.name.ends_with("-repartition"));
+    let view = exchange.cx.view.expect("there is an image before there are connections");
+    let (image, node) = (Arc::clone(&view.image), exchange.cx.setup.node);
+    let mut routine = Vec::from_iter(allowed(&topics).filter(|it| is_routine(it)));
     routine.retain(|it| audit::is_notable(exchange, &*it.name));
-    audit::log_possible(exchange, routine.into_iter().flat_map(|it| changes(exchange, it)));
-    audit::log(exchange, others.into_iter().flat_map(|it| changes(exchange, it)));
+    audit::log_possible(exchange, routine.into_iter().flat_map(|it| changes(&image, node, it)));
+    let caller = exchange.caller();
+    let log = move |_: Access<'_>| {
+        let others = allowed(&topics).filter(|it| !is_routine(it));
+        acl::log_changes(
+            &caller,
+            ApiKey::DeleteRecords,
+            &mut others.flat_map(|it| changes(&image, node, it)),
+        );
+        topics
+    };
+    compute(exchange, frame.decoded_elements(), log, move |exchange, topics| {
+        exchange.set_timeout(request.timeout_ms, true);
+        delete(exchange, topics);
+    });
+    Ok(())
+}
+
+fn allowed(topics: &[Checked]) -> impl Iterator<Item = &DeleteRecordsTopic> {
+    topics.iter().filter(|(verdict, _)| verdict.is_ok()).map(|(_, topic)| topic)
+}
+
+/// Kafka Streams trims its repartition topics twice a minute.
+fn is_routine(topic: &DeleteRecordsTopic) -> bool {
+    topic.name.ends_with("-repartition")
+}
+
+fn delete(exchange: &mut Exchange<'_>, topics: Vec<Checked>) {
     fan_out_topics(
         exchange,
         topics.into_iter().map(|(verdict, topic)| ((topic.name, verdict), topic.partitions)),
@@ -54,7 +87,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             });
         },
     );
-    Ok(())
 }
 
 fn check(exchange: &Exchange<'_>, topic: &str) -> Result<(), ErrorCode> {
@@ -69,9 +101,14 @@ fn check(exchange: &Exchange<'_>, topic: &str) -> Result<(), ErrorCode> {
     if is_internal(topic) { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(()) }
 }
 
-fn changes(exchange: &Exchange<'_>, topic: &DeleteRecordsTopic) -> impl Iterator<Item = String> {
+fn changes(
+    image: &Image,
+    node: NodeId,
+    topic: &DeleteRecordsTopic,
+) -> impl Iterator<Item = String> {
+    let found = image.topic_by_name(&topic.name);
     topic.partitions.iter().filter_map(move |it| {
-        exchange.cx.locate(&topic.name, PartitionIndex(it.partition_index)).ok()?;
+        found?.partition(PartitionIndex(it.partition_index)).filter(|it| it.has_replica(node))?;
         Some(format!("trim {}-{} to offset {}", topic.name, it.partition_index, it.offset))
     })
 }

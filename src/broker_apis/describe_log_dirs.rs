@@ -3,9 +3,11 @@
 mod topic_use;
 mod traffic;
 
+use acl::Access;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::next_stage;
 use bytes::Bytes;
@@ -67,12 +69,24 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         traffic::handle(exchange);
         return Ok(());
     }
-    let requested = request.topics.map(|topics| {
-        let entry = |topic: protocol::describe_log_dirs_request::DescribableLogDirTopic| {
-            (topic.topic, topic.partitions.into_iter().collect())
-        };
-        topics.into_iter().map(entry).collect()
+    let has_tags = frame.version >= FLEXIBLE_VERSION_MIN;
+    let wants_last_use = LastUse::read(&request.unknown_tags).is_some();
+    let index = move |_: Access<'_>| {
+        let topics = request.topics?.into_iter();
+        Some(topics.map(|it| (it.topic, it.partitions.into_iter().collect())).collect())
+    };
+    compute(exchange, frame.decoded_elements(), index, move |exchange, requested| {
+        ask_shards(exchange, requested, has_tags, wants_last_use);
     });
+    Ok(())
+}
+
+fn ask_shards(
+    exchange: &mut Exchange<'_>,
+    requested: Option<SortedMap<Str, SortedSet<i32>>>,
+    has_tags: bool,
+    wants_last_use: bool,
+) {
     let shards = exchange.cx.setup.data_shards;
     let directories = exchange.cx.setup.log_directories.len();
     let outstanding = usize::from(shards) + directories;
@@ -81,8 +95,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         sizes: Vec::new(),
         spaces: SortedMap::new(),
         outstanding,
-        has_tags: frame.version >= FLEXIBLE_VERSION_MIN,
-        wants_last_use: LastUse::read(&request.unknown_tags).is_some(),
+        has_tags,
+        wants_last_use,
     };
     exchange.wait(Box::new(waiting));
     for to in (0..shards).map(ShardId) {
@@ -91,7 +105,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     for index in 0..directories {
         exchange.measure_disk_space(u16::try_from(index).expect("directories are few"));
     }
-    Ok(())
 }
 
 /// It asks no other shard, so a flooded one cannot delay the answer.

@@ -2,14 +2,17 @@
 
 mod verify;
 
+use acl::Access;
 use acl::Operation::Read;
 use acl::Resource::Topic;
 use base::{PartitionIndex, SortedMap, SortedSet};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
+use protocol::describe_producers_request::TopicRequest;
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use protocol::{
     DecodeError, DescribeProducersRequest, DescribeProducersResponse, ErrorCode, RequestFrame, Str,
@@ -32,10 +35,20 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         return Ok(());
     }
     // A partition is described once: each repeat would list all of its producers again.
-    let mut seen: SortedMap<Str, SortedSet<i32>> = SortedMap::new();
-    let topics = request.topics.into_iter().map(|mut topic| {
-        let seen = seen.entry(topic.name.clone()).or_default();
-        topic.partition_indexes.retain(|index| seen.insert(*index));
+    let remove_repeats = move |_: Access<'_>| {
+        let (mut topics, mut seen) = (request.topics, SortedMap::<Str, SortedSet<i32>>::new());
+        for topic in &mut topics {
+            let seen = seen.entry(topic.name.clone()).or_default();
+            topic.partition_indexes.retain(|index| seen.insert(*index));
+        }
+        topics
+    };
+    compute(exchange, frame.decoded_elements(), remove_repeats, describe);
+    Ok(())
+}
+
+fn describe(exchange: &mut Exchange<'_>, topics: Vec<TopicRequest>) {
+    let topics = topics.into_iter().map(|topic| {
         let error = topic_error(exchange, &topic.name);
         ((topic.name, error), topic.partition_indexes)
     });
@@ -64,7 +77,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             });
         },
     );
-    Ok(())
 }
 
 /// The error of all partitions of an invalid, unauthorized or unknown topic.

@@ -9,13 +9,14 @@ use broker_replicas::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use broker_shard::handlers::{Handlers, NodeState};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
-use io_api::{Effect, Part, SocketEffect, SocketId};
+use io_api::{Effect, Event, Part, SocketEffect, SocketId};
 use network::PeerResponse;
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::{
-    AddPartitionsToTxnRequest, DescribeConfigsRequest, DescribeLogDirsRequest, EndTxnRequest,
-    ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest,
+    AddPartitionsToTxnRequest, DeleteRecordsRequest, DescribeConfigsRequest,
+    DescribeLogDirsRequest, EndTxnRequest, ErrorCode, FindCoordinatorRequest,
+    InitProducerIdRequest, ListTransactionsRequest,
 };
 use shard_messages::{ProducerIdBlock, QuorumReply, QuorumRequest, Reply, Request};
 use txn::{Producer, Response};
@@ -65,6 +66,20 @@ impl Harness {
         let [(from, id, request)] = self.fixture.requests().try_into().expect("one request");
         self.turn(|handlers, cx, node| handlers.on_reply(cx, node, from, id, reply));
         request
+    }
+
+    /// Plays the helper thread, and ends the pause that follows a large step.
+    fn finish_computations(&mut self) {
+        let mut effects = Vec::from_iter(self.fixture.effects.drain());
+        while let Some(Effect::Compute(work)) =
+            effects.pop_if(|it| matches!(it, Effect::Compute(_)))
+        {
+            let Event::<()>::Computed { token, result } = work.run() else { unreachable!() };
+            self.turn(|handlers, cx, node| handlers.on_computed(cx, node, token, result));
+            effects.extend(self.fixture.effects.drain());
+        }
+        effects.into_iter().for_each(|it| self.fixture.effects.push(it));
+        (0..2).for_each(|_| self.fixture.cx().mail.end_of_turn());
     }
 
     fn response<R: protocol::Request>(&mut self) -> R::Response {
@@ -186,6 +201,47 @@ fn one_invalid_partition_keeps_all_out_of_the_transaction() {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED,
     ];
     assert_eq!(rows.map(|row| row.partition_error_code).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_repeated_partition_is_added_once_and_has_each_result() {
+    let mut harness = Harness::new();
+    let topic =
+        AddPartitionsToTxnTopic { name: "t".into(), partitions: vec![0; 3], ..Default::default() };
+    let v3_and_below_topics = vec![topic];
+    harness.send(3, &AddPartitionsToTxnRequest { v3_and_below_topics, ..Default::default() });
+    let error = ErrorCode::CONCURRENT_TRANSACTIONS;
+    let sent = harness.reply(Reply::Transaction(vec![Response::Partitions(vec![error])]));
+    let Request::Transaction(parts) = sent else { panic!("{sent:?}") };
+    let txn::Request::AddPartitions(add) = &parts[0].request else { panic!("{parts:?}") };
+    assert_eq!(add.partitions.len(), 1);
+    let topics = harness.response::<AddPartitionsToTxnRequest>().results_by_topic_v3_and_below;
+    let codes = topics[0].results_by_partition.iter().map(|row| row.partition_error_code);
+    assert_eq!(Vec::from_iter(codes), [error; 3]);
+}
+
+#[test]
+fn no_further_piece_is_sent_after_a_timeout() {
+    const PARTITIONS: usize = 20_000;
+    let mut harness = Harness::new();
+    harness.fixture.register_broker(2);
+    let mut request = DeleteRecordsRequest { timeout_ms: 1_000, ..Default::default() };
+    let topic = request.topics.push_mut(Default::default());
+    (topic.name, topic.partitions) = ("t".into(), vec![Default::default(); PARTITIONS]);
+    harness.send(2, &request);
+    harness.finish_computations();
+    let sent = harness.fixture.requests().into_iter().map(|(_, _, request)| match request {
+        Request::Partitions(operations) => operations.len(),
+        other => panic!("{other:?}"),
+    });
+    assert!((1..PARTITIONS).contains(&sent.sum()));
+    assert!(harness.wait(1).0 > 0);
+    harness.fixture.advance(Duration::from_secs(1));
+    harness.turn(Handlers::on_time);
+    harness.finish_computations();
+    let rows = &harness.response::<DeleteRecordsRequest>().topics[0].partitions;
+    let timed_out = rows.iter().filter(|it| it.error_code == ErrorCode::REQUEST_TIMED_OUT);
+    assert_eq!(timed_out.count(), PARTITIONS);
 }
 
 #[test]

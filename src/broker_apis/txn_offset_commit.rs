@@ -1,11 +1,13 @@
 //! TxnOffsetCommit. The group coordinator handles it as an offset commit with a transaction.
 
+use acl::Access;
 use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
 use broker_shard::handlers::apis::Api;
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use group::{OffsetCommit, OffsetTransaction};
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -41,15 +43,25 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     {
         return Ok(());
     }
-    let group = request.group_id.clone();
-    let (mut commit, transaction) = split(request);
-    let denied = take_denied_commits(exchange, &mut commit);
-    let commit = OffsetCommit::new(commit, &mut exchange.cx.mail.spares.groups.commits);
-    send_to_group(exchange, &group, (commit, transaction), move |exchange, reply| {
-        let response = response(exchange.request().version, &reply, &denied);
-        exchange.cx.mail.spares.groups.commits.recycle(reply);
-        exchange.respond::<TxnOffsetCommitRequest>(response);
-    });
+    let elements = frame.decoded_elements();
+    compute(
+        exchange,
+        elements,
+        |_| split(request),
+        move |exchange, (mut commit, transaction)| {
+            let (group, denied) =
+                (commit.group_id.clone(), take_denied_commits(exchange, &mut commit));
+            let commit = OffsetCommit::new(commit, &mut exchange.cx.mail.spares.groups.commits);
+            send_to_group(exchange, &group, (commit, transaction), move |exchange, reply| {
+                let version = exchange.request().version;
+                let build = move |_: Access<'_>| (response(version, &reply, &denied), reply);
+                compute(exchange, elements, build, |exchange, (response, reply)| {
+                    exchange.cx.mail.spares.groups.commits.recycle(reply);
+                    exchange.respond::<TxnOffsetCommitRequest>(response);
+                });
+            });
+        },
+    );
     Ok(())
 }
 

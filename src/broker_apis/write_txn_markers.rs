@@ -23,6 +23,9 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
+/// The audit log cuts off a change before it has listed this many.
+const AUDITED_PARTITIONS_MAX: usize = 512;
+
 /// A marker and a topic, with one `T` for each partition.
 type Topic<T> = ((WriteMarker, Str), Vec<T>);
 
@@ -62,6 +65,7 @@ fn audit_markers(exchange: &mut Exchange<'_>, request: &WriteTxnMarkersRequest) 
     }
     let changes = topics(request.clone()).map(|((marker, topic), indexes)| {
         let (verb, id) = (if marker.is_commit { "commit" } else { "abort" }, marker.producer_id.0);
+        let indexes = &indexes[..indexes.len().min(AUDITED_PARTITIONS_MAX)];
         format!("{verb} the transaction of producer {id} in {topic} {indexes:?}")
     });
     if is_claimed {

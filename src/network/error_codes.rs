@@ -77,6 +77,14 @@ impl ErrorTally {
     }
 }
 
+impl FromIterator<ErrorCode> for ErrorTally {
+    fn from_iter<I: IntoIterator<Item = ErrorCode>>(codes: I) -> Self {
+        let mut tally = Self::default();
+        codes.into_iter().for_each(|code| tally.add(code));
+        tally
+    }
+}
+
 fn decode<R: ErrorCodes>(response: &PeerResponse, mut visit: &mut dyn FnMut(ErrorCode)) {
     if let Ok(response) = response.decode::<R>() {
         R::visit_error_codes(&response, &mut visit);

@@ -27,6 +27,7 @@ pub use message::{
     AddPartitions, EndTxn, InitProducerId, MarkersWritten, Producer, Request, Response,
     TransactionVersion, WriteMarkers,
 };
+pub use transaction::sorted;
 
 /// The internal topic that holds transaction state.
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";

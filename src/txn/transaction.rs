@@ -208,7 +208,7 @@ impl Transaction {
 }
 
 /// Sorts partitions and removes duplicates.
-pub(crate) fn sorted(mut partitions: Vec<TopicPartition>) -> Box<[TopicPartition]> {
+pub fn sorted(mut partitions: Vec<TopicPartition>) -> Box<[TopicPartition]> {
     // The partitions of one request share their topic's name, and may repeat many times.
     partitions.sort_unstable_by(|left, right| match Arc::ptr_eq(&left.topic, &right.topic) {
         true => left.partition.cmp(&right.partition),

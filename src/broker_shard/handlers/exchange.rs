@@ -365,6 +365,10 @@ impl Exchange<'_> {
         self.requests.expire(&mut self.cx, self.id)
     }
 
+    pub(super) fn is_expired(&mut self) -> bool {
+        self.requests.is_expired(self.id)
+    }
+
     pub fn await_metadata(&mut self) {
         self.requests.await_metadata(self.id);
     }
@@ -475,7 +479,7 @@ impl Exchange<'_> {
         exchange: &mut Exchange<'_>,
         (frame, errors): (Result<Bytes, EncodeError>, ErrorTally),
     ) {
-        exchange.requests.server_mut().count_tally(exchange.id, &errors);
+        exchange.count_tally(&errors);
         match frame {
             Ok(frame) => exchange.send_response(vec![Part::Bytes(frame)]),
             Err(error) => exchange.close_unencodable(error),
@@ -553,6 +557,11 @@ impl Exchange<'_> {
     /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
     pub fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
         self.requests.server_mut().count_errors::<R>(self.id, slice);
+    }
+
+    /// The same for errors that another thread has counted.
+    pub(super) fn count_tally(&mut self, errors: &ErrorTally) {
+        self.requests.server_mut().count_tally(self.id, errors);
     }
 
     /// The same for a list of error codes.
@@ -665,7 +674,7 @@ impl Exchange<'_> {
 
     /// The same for a frame whose errors have been counted.
     pub fn respond_counted(&mut self, errors: &ErrorTally, frame: Bytes) {
-        self.requests.server_mut().count_tally(self.id, errors);
+        self.count_tally(errors);
         self.requests.respond_throttled(&mut self.cx, self.id, frame);
     }
 

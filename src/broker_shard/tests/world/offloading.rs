@@ -90,6 +90,40 @@ fn only_the_coordinator_works_on_a_large_offset_fetch_on_the_shard() {
 }
 
 #[test]
+fn a_wide_fetch_is_decoded_and_encoded_on_another_thread() {
+    let mut world = world();
+    let from = Vec::from_iter((0..ELEMENTS).rev().map(|index| (index, 0)));
+    for (version, expected) in [(12, "decoding and encoding"), (10, "the encoder declines")] {
+        let response = world.round_trip(version, &client::fetch_all("t", &from, 0));
+        let rows = &response.responses[0].partitions;
+        assert!(rows.iter().map(|it| it.partition_index).eq((0..ELEMENTS).rev()));
+        let (known, unknown) = rows.split_last().expect("a row");
+        assert!(unknown.iter().all(|it| it.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        assert_eq!(client::values(known), ["first"]);
+        assert_eq!(computations(&mut world), 2, "{expected}");
+    }
+    assert_eq!(world.held(), [""; 0]);
+}
+
+#[test]
+fn the_pieces_of_a_wide_query_keep_their_order() {
+    let mut world = world();
+    let mut request = client::list_offsets("t", 0, -1);
+    // The second piece has no partition that exists.
+    let indexes = || (0..2 * ELEMENTS).chain([0]);
+    let mut first = request.topics[0].clone();
+    first.partitions = vec![first.partitions[0].clone(); indexes().count()];
+    first.partitions.iter_mut().zip(indexes()).for_each(|(it, index)| it.partition_index = index);
+    request.topics.insert(0, first);
+    let response = world.round_trip(7, &request);
+    let [first, second] = &response.topics[..] else { panic!("two topics") };
+    let rows = first.partitions.iter().chain(&second.partitions);
+    let expected = indexes().chain([0]).map(|index| (index, if index == 0 { 1 } else { -1 }));
+    assert!(rows.map(|it| (it.partition_index, it.offset)).eq(expected));
+    assert_eq!(world.held(), [""; 0]);
+}
+
+#[test]
 fn long_lists_of_acls_and_quotas_are_built_on_another_thread() {
     let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                     super.users=User:ANONYMOUS\n";

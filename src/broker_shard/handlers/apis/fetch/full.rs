@@ -360,6 +360,9 @@ fn respond(
     if rest.len() > 0 {
         return next_stage(exchange, count, move |it| respond(it, rest, results, is_replica));
     }
+    if count > exchange.caches.inline_elements_max {
+        return response::send_later(exchange, results, is_replica);
+    }
     next_stage(exchange, count, move |exchange| {
         response::send(exchange, &results, is_replica);
         exchange.caches.spare_fetches.results.recycle(results.partitions);

@@ -27,6 +27,7 @@ use self::caller::{Caller, is_kafka_broker};
 use super::Api;
 use crate::handlers::audit::Audit;
 use crate::handlers::exchange::Exchange;
+use crate::handlers::exchange::offload::offload;
 use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
 use crate::handlers::pending_fetch::{Delivery, StreamedFetch, Wait};
 use crate::handlers::stages::next_stage;
@@ -48,7 +49,11 @@ pub const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let partitions = exchange.caches.spare_fetches.positions.take();
     let mut request = Fetch { partitions, ..Fetch::default() };
-    request.decode(frame)?;
+    if frame.elements_bound() <= exchange.caches.inline_elements_max {
+        request.decode(frame)?;
+    } else if !decode_or_offload(exchange, frame, &mut request)? {
+        return Ok(());
+    }
     let elements = frame.decoded_elements();
     // An incremental fetch must be routed now, to be charged for its session's partitions.
     if elements > LARGE_STEP_ITEMS && request.session_epoch <= 0 {
@@ -63,6 +68,33 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         exchange.caches.spare_fetches.positions.recycle(request.partitions);
     }
     Ok(())
+}
+
+/// Returns false if the request has so many partitions that another thread decodes it.
+#[inline(never)]
+fn decode_or_offload(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+    request: &mut Fetch,
+) -> Result<bool, DecodeError> {
+    let elements_max = exchange.caches.inline_elements_max;
+    if let Some(result) = frame.decode_within(elements_max, |it| request.decode(it)) {
+        return result.map(|()| true);
+    }
+    // An incremental fetch is routed at once. Its epoch precedes its partitions.
+    if take(request).session_epoch > 0 {
+        return request.decode(frame).map(|()| true);
+    }
+    let (elements, frame, mut request) = (frame.elements_bound(), frame.clone(), Fetch::default());
+    let decode = move |_: Access<'_>| request.decode(&frame).map(|()| (frame, request));
+    offload(exchange, elements, decode, |exchange, result| match result {
+        Ok((frame, mut request)) => {
+            route(exchange, &frame, &mut request);
+            exchange.charge_decoded(frame.decoded_elements());
+        }
+        Err(error) => exchange.close_malformed(error),
+    });
+    Ok(false)
 }
 
 fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {

@@ -2,15 +2,17 @@
 
 use std::borrow::Borrow;
 
+use acl::Access;
 use base::Duration;
-use broker_codecs::{FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
+use broker_codecs::{Encoder, FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
 use io_api::Part;
-use network::TopicAccess;
+use network::{ErrorTally, RequestContext, TopicAccess};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 use shard_messages::Fetched;
 use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
+use crate::handlers::exchange::offload::offload;
 use crate::handlers::stages::stage_after;
 use crate::handlers::{dismissal, leader_hints};
 
@@ -87,6 +89,29 @@ pub(super) fn send<T: Borrow<Fetched>>(
     } else {
         respond(exchange);
     }
+}
+
+/// [`send`] after another thread has encoded and freed the results, if the direct codec takes them.
+#[cold]
+pub(super) fn send_later(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
+    let RequestContext { version, correlation_id, .. } = *exchange.request();
+    let (elements, mut parts) = (results.partitions.len(), Vec::new());
+    let encode = move |_: Access<'_>| {
+        if !results.encode((version, correlation_id), &mut Encoder::default(), &mut parts) {
+            return Err(results);
+        }
+        let errors = ErrorTally::from_iter(results.partitions.iter().map(|(_, it)| it.error));
+        let topics = results.topics().map(|(key, it)| (key.clone(), traffic_of(it, is_replica)));
+        Ok((parts, errors, Vec::from_iter(topics)))
+    };
+    offload(exchange, elements, encode, move |exchange, encoded| match encoded {
+        Ok((parts, errors, topics)) => {
+            topics.into_iter().for_each(|(topic, traffic)| count(exchange, &topic, traffic));
+            exchange.count_tally(&errors);
+            exchange.respond_in_parts(parts);
+        }
+        Err(results) => send(exchange, &results, is_replica),
+    });
 }
 
 /// [`send`] for the response of an implicit session.
