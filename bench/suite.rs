@@ -1,9 +1,7 @@
 //! `bench suite`: runs the rows of the benchmark pages, one cluster at a time, and renders them.
 
-mod acls;
 mod backlog;
 mod capacity;
-mod compaction;
 pub mod counts;
 pub mod cpu;
 mod election;
@@ -16,6 +14,7 @@ mod metadata;
 mod native;
 mod normal;
 mod object_store;
+mod options;
 mod origin;
 mod page;
 mod perf;
@@ -25,7 +24,6 @@ mod s3_sink;
 mod scaling;
 mod security;
 mod session;
-mod share;
 mod soak;
 mod store;
 mod sustained;
@@ -37,13 +35,14 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use harness::workspace_root;
 use loadgen::number;
 
 use self::goals::has_goal;
 use self::java::Java;
+use self::options::RunOptions;
 use self::rows::{HEADLINES, Job, Order, QUESTIONS, ROWS, Row, SCALING_JOBS, SOAK, id, shown_jobs};
 use self::session::Session;
 use self::store::{Measurement, Store};
@@ -64,10 +63,6 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
     #[arg(value_parser = ["bare", "corelane", "kafka"])]
     targets: Vec<String>,
-    /// The name of the build in the results [default: `release`, or a given binary's directory if
-    /// that is `release`, `dist`, `pgo` or `sim`].
-    #[arg(long, value_name = "NAME")]
-    build: Option<String>,
     /// Skip what has a successful stored result.
     #[arg(long)]
     missing: bool,
@@ -86,25 +81,14 @@ pub struct Options {
     /// End a warm-up after this time even if the CPU per round is still falling.
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
-    /// Measure everything this many times, so that the compared servers alternate, and keep the
-    /// median. A goal is judged only from three passes on, by their range.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    passes: u8,
-    /// Run one tiny round of each load, to test the suite.
-    #[arg(long)]
-    smoke: bool,
     /// Only write the pages from the stored results.
     #[arg(long)]
     render: bool,
-    /// List the rows.
-    #[arg(long)]
-    list: bool,
     /// Where the pages and results go [default: docs, or target/bench-smoke with --smoke].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Parent of the temporary data directories.
-    #[arg(long = "folder", default_value_os_t = env::temp_dir())]
-    directory: PathBuf,
+    #[command(flatten)]
+    run: RunOptions,
 }
 
 impl Options {
@@ -127,21 +111,22 @@ impl Options {
 /// # Errors
 /// An unknown row, unwritable output, or, at the end, a list of the measurements that failed.
 pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
-    if options.list {
+    if options.run.list {
         ROWS.iter().for_each(|row| print(&format!("{:22} {}", row.name, row.title)));
         return Ok(());
     }
-    let default = workspace_root().join(if options.smoke { "target/bench-smoke" } else { "docs" });
+    let default =
+        workspace_root().join(if options.run.smoke { "target/bench-smoke" } else { "docs" });
     let output = options.output.clone().unwrap_or(default);
     let store = Store::open(output.join("benchmarks/results"))?;
     let mut jobs = if options.render { Vec::new() } else { plan(options)? };
     let is_own = |(_, setup): &Job| setup.target == Target::Corelane;
     let binary = jobs.iter().any(is_own).then(crate::servers::corelane_binary).transpose()?;
-    let origin = origin::of_run(options.machine(), binary, options.build.as_deref());
+    let origin = origin::of_run(options.machine(), binary, options.run.build.as_deref());
     jobs.retain(|(load, setup)| {
         !options.keeps(&store.get(load.name, setup.name).unwrap_or_default(), &origin)
     });
-    let (jobs, mut passes) = (jobs.repeat(options.passes.into()), Passes::default());
+    let (jobs, mut passes) = (jobs.repeat(options.run.passes.into()), Passes::default());
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let logs = workspace_root().join("target/bench-logs");
     fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
@@ -254,13 +239,13 @@ impl Runner<'_> {
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
         let running = self.testbed.take().filter(|testbed| testbed.setup.name == setup.name);
         let testbed =
-            running.map_or_else(|| Testbed::start(setup, &self.options.directory, None), Ok)?;
+            running.map_or_else(|| Testbed::start(setup, &self.options.run.directory, None), Ok)?;
         let testbed = self.testbed.insert(testbed);
         if setup.pinned && !pin_client() {
             return Err("a pinned setup needs two cores".to_owned());
         }
         testbed.await_brokers()?;
-        let megabytes = self.options.memory.or(self.options.smoke.then_some(SMOKE_MEMORY_MB));
+        let megabytes = self.options.memory.or(self.options.run.smoke.then_some(SMOKE_MEMORY_MB));
         let memory_bytes =
             megabytes.map_or_else(memory_bytes, |it| Ok(u64::from(it) * 1_000_000))?;
         let result = (load.run)(&mut Session {
@@ -268,7 +253,7 @@ impl Runner<'_> {
             store: self.store,
             java: &mut self.java,
             java_log: &self.logs.join("client.log"),
-            smoke: self.options.smoke,
+            smoke: self.options.run.smoke,
             warmup_max: Duration::from_secs(self.options.warmup_max),
             soak_minutes: self.options.soak_minutes,
             memory_bytes,
@@ -329,7 +314,7 @@ mod tests {
             let mut needed = Row::by_name(goal.row).jobs();
             assert!(needed.all(|job| jobs.contains(&id(&job))), "{}", goal.row);
         }
-        assert!(jobs.iter().all(|(load, _)| *load != "acls"));
+        assert!(jobs.iter().all(|(load, _)| *load != "metadata"));
     }
 
     #[test]

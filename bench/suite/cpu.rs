@@ -1,17 +1,18 @@
 //! `bench cpu`: the CPU of one Corelane node as a share of one Kafka node's, on many kinds of work.
 
 mod access;
+mod acls;
 mod clients;
 mod groups;
 mod loads;
 mod reads;
 mod report;
 mod scrape;
+mod share;
 mod topics;
 mod traffic;
 mod trial;
 
-use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use harness::{reserve_ports, workspace_root};
 use self::loads::{Load, SETS, Set};
 use self::report::Row;
 use self::trial::{Subject, Trial};
+use super::options::RunOptions;
 use super::session::Session;
 use super::store::{Measurement, Store};
 use super::testbed::{Setup, Testbed};
@@ -65,29 +67,16 @@ pub struct Options {
     /// End Kafka's warm-up for a load after this time.
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     warmup_max: u64,
-    /// Measure everything this many times on new nodes, and keep the median.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    passes: u8,
-    /// Run one tiny round of each load, and judge neither rates nor limits.
-    #[arg(long)]
-    smoke: bool,
-    /// List the sets and their loads.
-    #[arg(long)]
-    list: bool,
-    /// The name of the build in the results, as in `bench suite`.
-    #[arg(long, value_name = "NAME")]
-    build: Option<String>,
     /// Where the results go, as one JSON file for each load and server [default: target/bench-cpu].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Parent of the temporary data directories.
-    #[arg(long = "folder", default_value_os_t = env::temp_dir())]
-    directory: PathBuf,
+    #[command(flatten)]
+    run: RunOptions,
 }
 
 impl Options {
     fn scale(&self) -> f64 {
-        self.scale.unwrap_or(if self.smoke { SMOKE_SCALE } else { 1.0 })
+        self.scale.unwrap_or(if self.run.smoke { SMOKE_SCALE } else { 1.0 })
     }
 
     /// The name under which a target's results are stored, with the options that change the work.
@@ -98,7 +87,7 @@ impl Options {
             self.tls.then(|| "tls".to_owned()),
             shards.map(|count| format!("shards{count}")),
             self.scale.map(|factor| format!("scale{factor}")),
-            self.smoke.then(|| "smoke".to_owned()),
+            self.run.smoke.then(|| "smoke".to_owned()),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("-")
     }
@@ -109,7 +98,7 @@ impl Options {
 /// # Errors
 /// An unknown load, unwritable output, or, at the end, the loads that failed or missed their limit.
 pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
-    if options.list {
+    if options.run.list {
         for set in SETS {
             let names = Vec::from_iter(set.loads.iter().map(|load| load.name));
             print(&format!("{:10} {}", set.name, names.join(" ")));
@@ -121,20 +110,21 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let store = Store::open(options.output.clone().unwrap_or(default))?;
     let is_own = options.targets.iter().any(|name| name == "corelane");
     let binary = is_own.then(corelane_binary).transpose()?;
-    let origin = origin::of_run(machine(), binary, options.build.as_deref());
+    let origin = origin::of_run(machine(), binary, options.run.build.as_deref());
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let runner = Runner { options, store, origin, print };
-    for pass in 1..=options.passes {
+    for pass in 1..=options.run.passes {
         print(&report::header(&format!("pass {pass}")));
         plan.iter_mut().try_for_each(|(set, rows)| runner.run_set(set, rows))?;
     }
     let rows = Vec::from_iter(plan.into_iter().flat_map(|(_, rows)| rows));
-    if options.passes > 1 {
+    if options.run.passes > 1 {
         print(&report::header("median"));
-        rows.iter().for_each(|row| print(&row.line(!options.smoke)));
+        rows.iter().for_each(|row| print(&row.line(!options.run.smoke)));
     }
     print(&report::mean_line(&rows));
-    let bad = rows.iter().filter(|it| it.failure().is_some() || (!options.smoke && it.is_over()));
+    let bad =
+        rows.iter().filter(|it| it.failure().is_some() || (!options.run.smoke && it.is_over()));
     match &Vec::from_iter(bad.map(|row| row.load.name))[..] {
         [] => Ok(()),
         names => Err(format!("failed or over the limit: {}", names.join(", "))),
@@ -192,7 +182,7 @@ impl Runner<'_> {
                 let median = row.add(*target, Measurement { machine, commit, run, ..result });
                 self.store.put(name, &self.options.result_name(set, *target), &median)?;
             }
-            (self.print)(&row.last_pass().line(!self.options.smoke));
+            (self.print)(&row.last_pass().line(!self.options.run.smoke));
         }
         Ok(())
     }
@@ -210,8 +200,8 @@ impl Runner<'_> {
             testbed,
             store: &self.store,
             java: &mut None,
-            java_log: &self.options.directory.join("client.log"),
-            smoke: self.options.smoke,
+            java_log: &self.options.run.directory.join("client.log"),
+            smoke: self.options.run.smoke,
             warmup_max: Duration::from_secs(self.options.warmup_max),
             soak_minutes: 0,
             memory_bytes: 0,
@@ -242,7 +232,7 @@ impl Runner<'_> {
         }
         let setup = Setup { target, secure, ..set.setup };
         let mut testbed =
-            Testbed::start_with(setup, &self.options.directory, None, &settings, &[])?;
+            Testbed::start_with(setup, &self.options.run.directory, None, &settings, &[])?;
         testbed.await_brokers()?;
         Ok(Server { testbed, admin_port })
     }

@@ -1,7 +1,7 @@
 //! Loads from Kafka's `kafka-producer-perf-test`.
 
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use client::Client;
 use loadgen::significant;
@@ -22,8 +22,6 @@ pub(super) struct Perf {
     pub(super) partitions: i32,
     pub(super) records: u64,
     pub(super) record_bytes: u32,
-    /// Send compressible JSON of about 1 KB instead of `record_bytes` random letters.
-    pub(super) is_json: bool,
     /// Records per second, or -1 for full speed.
     pub(super) throughput: i32,
     pub(super) properties: &'static [&'static str],
@@ -103,33 +101,17 @@ pub(super) fn leader_killed(session: &mut Session<'_>, perf: Perf) -> Result<Mea
     Ok(Measurement { value: median(rounds.clone()), rounds, ..Measurement::default() })
 }
 
-pub(super) fn produce(
-    session: &mut Session<'_>,
-    topic: &str,
-    perf: Perf,
-) -> Result<ProducerSummary, String> {
+fn produce(session: &mut Session<'_>, topic: &str, perf: Perf) -> Result<ProducerSummary, String> {
     let Perf { records, record_bytes, throughput, .. } = perf;
     let servers: Vec<_> =
         session.testbed.nodes.iter().map(|node| node.address.to_string()).collect();
     let line = format!(
         "--bootstrap-server {} --topic {topic} --num-records {records} \
-         --throughput {throughput} --command-property acks=all",
+         --record-size {record_bytes} --throughput {throughput} --command-property acks=all",
         servers.join(",")
     );
     let words = line.split(' ').chain(perf.properties.iter().copied()).map(str::to_owned);
-    let secured =
-        session.testbed.client_properties.iter().map(|(key, value)| format!("{key}={value}"));
-    let payload = if perf.is_json {
-        let path = session.testbed.nodes[0].directory().join("payloads");
-        if !path.exists() {
-            let lines: String = loadgen::json_lines().take(5_000).collect();
-            fs::write(&path, lines).map_err(|it| format!("{}: {it}", path.display()))?;
-        }
-        ["--payload-file".to_owned(), path.display().to_string()]
-    } else {
-        ["--record-size".to_owned(), record_bytes.to_string()]
-    };
-    let arguments: Vec<_> = payload.into_iter().chain(words).chain(secured).collect();
+    let arguments = Vec::from_iter(words);
     let output = session.java()?.run("ProducerPerformance", &arguments)?;
     let summary = read_producer(&output).filter(|summary| summary.records == records);
     summary.ok_or_else(|| format!("the producer did not send all {records} records\n{output}"))

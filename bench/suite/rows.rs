@@ -8,10 +8,8 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, backlog, capacity, compaction, election, events, groups, metadata, native};
-use super::{
-    normal, restart, scaling, security, share, soak, sustained, tiered, transactions, volumes,
-};
+use super::{backlog, capacity, election, events, groups, metadata, native};
+use super::{normal, restart, scaling, security, soak, sustained, tiered, transactions, volumes};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::servers::Target;
 use crate::sustained::Figures;
@@ -82,7 +80,6 @@ pub(super) const ROWS: &[Row] = &[
     BULK_ROW,
     BULK_ROW.against((RF3_BULK, BARE_3), "bare").named("bare-bulk"),
     replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED),
-    replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD),
     replicated("RF 3, unbatched 100 B records: CPU", RF3_SMALL),
     alone("RF 3, unbatched 100 B records, on epoll: CPU", RF3_SMALL, EPOLL_3)
         .against((RF3_SMALL, CORELANE_3), "io_uring")
@@ -124,8 +121,6 @@ pub(super) const ROWS: &[Row] = &[
     ),
     versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4),
-    alone("One node, unbatched 100 B records, 10,000 ACLs: CPU", ACLS, AUTHORIZER)
-        .against((SMALL, CORELANE_1), "no authorizer"),
     alone("One core, 500 keyed producers, with metrics", METRICS, ADMIN_PINNED)
         .against((METRICS, CORELANE_PINNED), "without them"),
     alone("A request for 64 partitions on 64 shards: CPU", WIDE, SHARDS_64)
@@ -133,16 +128,13 @@ pub(super) const ROWS: &[Row] = &[
         .named("shards-wide"),
     versus("One node: idle memory", MEMORY, CORELANE_1, KAFKA_1),
     alone("One node: restart after `kill -9` with 10,000 partitions", RESTART, CORELANE_1),
-    versus("One node: compaction CPU", COMPACTION, CORELANE_CLEANER, KAFKA_CLEANER),
     versus(
         "The metadata of 100,000 partitions: restart",
         METADATA,
         CORELANE_METADATA,
         KAFKA_METADATA,
     ),
-    versus("One node, producing 1 KB records over TLS: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS),
     versus("RF 3, 500 consumers: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS),
-    versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS),
     versus("RF 3, 100 transactional producers", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3)
         .named("txn-rf3-100"),
     versus("Tiering to a directory: upload CPU", UPLOAD, CORELANE_TIERED, KAFKA_TIERED),
@@ -169,7 +161,6 @@ pub(super) const QUESTIONS: &[(&str, &str)] = &[
     ("What is the latency between zones?", ZONES.name),
     ("How much CPU does bulk traffic need?", RF3_BULK.name),
     ("How much CPU do small requests need?", RF3_SMALL.name),
-    ("How much CPU does encrypted traffic need?", TLS_PRODUCE.name),
     ("How efficient are consumer groups?", COMMITS.name),
     ("How efficient are transactions?", "txn-rf3-100"),
     ("How much memory does a node start with?", MEMORY.name),
@@ -225,10 +216,6 @@ const CORELANE_RETENTION: Setup = Setup {
 };
 const KAFKA_RETENTION: Setup =
     Setup { name: "kafka-retention", target: Target::Kafka, ..CORELANE_RETENTION };
-const CORELANE_CLEANER: Setup =
-    Setup { name: "corelane-cleaner", settings: compaction::SETTINGS, ..CORELANE_1 };
-const KAFKA_CLEANER: Setup =
-    Setup { name: "kafka-cleaner", target: Target::Kafka, ..CORELANE_CLEANER };
 const CORELANE_METADATA: Setup =
     Setup { name: "corelane-metadata", settings: metadata::SETTINGS, ..CORELANE_1 };
 const KAFKA_METADATA: Setup =
@@ -246,7 +233,6 @@ const EVENTS_S3: Setup = Setup {
 const EVENTS_TLS: Setup =
     Setup { name: "corelane-events-tls", secure: Some(security::tls), ..EVENTS };
 const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..CORELANE_1 };
-const AUTHORIZER: Setup = Setup { name: "corelane-acls", settings: acls::SETTINGS, ..CORELANE_1 };
 const EPOLL_3: Setup =
     Setup { name: "corelane-epoll", settings: &[("corelane.io.backend", "epoll")], ..CORELANE_3 };
 const ADMIN_PINNED: Setup = Setup {
@@ -254,9 +240,6 @@ const ADMIN_PINNED: Setup = Setup {
     settings: &[("corelane.admin.listener", "127.0.0.1:0")],
     ..CORELANE_PINNED
 };
-const CORELANE_TLS: Setup =
-    Setup { name: "corelane-tls", secure: Some(security::tls), ..CORELANE_1 };
-const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..CORELANE_TLS };
 const CORELANE_TLS_3: Setup =
     Setup { name: "corelane-tls-3", secure: Some(security::tls), ..CORELANE_3 };
 const KAFKA_TLS_3: Setup = Setup { name: "kafka-tls-3", target: Target::Kafka, ..CORELANE_TLS_3 };
@@ -271,20 +254,12 @@ const SHARDS_2: Setup =
 const SHARDS_64: Setup =
     Setup { name: "shards-64", settings: &[("corelane.shards", "64")], ..CORELANE_1 };
 
-const LARGE: Perf = Perf {
-    partitions: 12,
-    records: 400_000,
-    record_bytes: 1_000,
-    is_json: false,
-    throughput: -1,
-    properties: &[],
-};
+const LARGE: Perf =
+    Perf { partitions: 12, records: 400_000, record_bytes: 1_000, throughput: -1, properties: &[] };
 const PACED: Perf =
     Perf { records: 12_500, throughput: 5_000, properties: &["linger.ms=0"], ..LARGE };
 const UNBATCHED: Perf =
     Perf { records: 40_000, record_bytes: 100, properties: &["batch.size=1"], ..LARGE };
-const ZSTD: Perf =
-    Perf { is_json: true, properties: &["compression.type=zstd", "batch.size=131072"], ..LARGE };
 const TRICKLE: Perf = Perf { records: 3_000, throughput: 1_000, ..LARGE };
 /// Consecutive records go to different partitions, so a sync rarely covers more than one.
 const SPREAD: Perf = Perf {
@@ -308,12 +283,10 @@ const TIERED_P99: Load = last("tiered-p99", "ms", events::uploads);
 const UPLOAD: Load = load("tiered-upload", "s/GB", tiered::upload_and_replay);
 const REPLAY: Load = UPLOAD.column(tiered::REPLAY, "MB/s");
 const RESTART: Load = last("restart", "ms", restart::run);
-const COMPACTION: Load = load("compaction", "s/GB", compaction::cpu);
 const METADATA: Load = last("metadata", "ms", metadata::restart);
 const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
 const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
 const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBATCHED));
-const RF3_ZSTD: Load = load("rf3-zstd", "µs/record", |it| perf::cpu(it, ZSTD));
 const NORMAL: Load = load("normal", "µs/record", normal::cpu);
 const CAPACITY: Load = last("capacity", "records/s", capacity::run);
 const SCALING: Load =
@@ -325,22 +298,14 @@ const VOLUME_STEADY: Load = load("volume-steady", "ms", volumes::steady);
 const VOLUME_SYNCED: Load = load("volume-synced", "ms", volumes::synced);
 const VOLUME_RESTART: Load = last("volume-restart", "s", volumes::restart);
 const KILL: Load = last("leader-killed", "ms", |it| perf::leader_killed(it, TRICKLE));
-pub(super) const SMALL: Load = load("small", "µs/record", |it| {
-    perf::cpu(it, Perf { partitions: 6, records: 150_000, ..UNBATCHED })
-});
-const ACLS: Load =
-    load("acls", SMALL.unit, |it| acls::create(it, 10_000).and_then(|()| (SMALL.run)(it)));
 pub(super) const MEMORY: Load = Load {
     order: Order::First,
     ..load("memory", "MB", |it| resident_megabytes(&it.testbed.nodes).map(Measurement::of))
 };
-const TLS_PRODUCE: Load =
-    load("tls-produce", "s/GB", |it| security::produce_cpu(it, Perf { partitions: 6, ..LARGE }));
 const HANDSHAKES: Load = last("handshakes", "ms", events::handshakes);
 const METRICS: Load = load("metrics", "requests/CPU s", native::keyed);
 const ELECTION: Load = last("election", "ms", election::run);
-const COMMITS: Load = load("commits", "requests/CPU s", groups::commits);
-const SHARE: Load = last("share", "records/CPU s", share::consume);
+pub(super) const COMMITS: Load = load("commits", "requests/CPU s", groups::commits);
 const TXN_100: Load = load("txn-100", "commits/CPU s", transactions::commits);
 const WIDE: Load = load("wide", "µs/request", native::wide);
 const COUNT_PRODUCE: Load =

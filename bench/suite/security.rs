@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 use client::Client;
 use client::ClientSettings;
 
-use super::perf::{self, Perf};
-use super::session::Session;
-use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::cluster::Secured;
 
@@ -36,13 +33,6 @@ pub(super) fn tls(directory: &Path) -> Result<Secured, String> {
         client: client.iter().map(owned).collect(),
         format_args: Vec::new(),
     })
-}
-
-/// [`perf::cpu`] after a short run. A cold JVM encrypts so slowly that a round could time out.
-pub(super) fn produce_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
-    let (topic, records) = (session.testbed.topic(perf.partitions)?.name, session.count(20_000));
-    perf::produce(session, &topic, Perf { records, ..perf })?;
-    perf::cpu(session, perf)
 }
 
 /// Connects to the first node at this rate for some time. Returns the rate that it has reached.

@@ -58,7 +58,6 @@ pub(super) struct Testbed {
     pub(super) nodes: Vec<Node>,
     pub(super) object_store: Option<ObjectStore>,
     pub(super) cluster: Session,
-    pub(super) client_properties: SortedMap<String, String>,
     /// A warm-up for all its loads ran out of time.
     pub(super) is_still_warming: bool,
     topic: Option<Topic>,
@@ -123,7 +122,6 @@ impl Testbed {
             nodes,
             object_store,
             cluster,
-            client_properties,
             is_still_warming: false,
             topic,
             topics_created,

@@ -59,7 +59,6 @@ pub use details::{Backlog, Details, Pause, Stall, Verification};
 pub use latency::{Distribution, Latencies};
 pub use link::request_frame;
 pub use marks::Causes;
-pub use payload::json_lines;
 pub use results::{Interval, Step, number, significant};
 pub use schedule::Schedule;
 pub use step::run_step;

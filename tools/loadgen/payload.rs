@@ -167,7 +167,7 @@ fn filler(seed: u64, codec: Codec, length: usize) -> Vec<u8> {
 }
 
 /// Endless lines of about 1 KB: orders of 15 items, named from a vocabulary of 500 words.
-pub fn json_lines() -> impl Iterator<Item = String> {
+fn json_lines() -> impl Iterator<Item = String> {
     let mut random = Random::new(1);
     let vocabulary = [(); 500].map(|()| {
         let letters = 0..3 + random.below(7);

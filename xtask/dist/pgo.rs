@@ -7,13 +7,13 @@ use std::process::Command;
 use super::{output, path_error};
 use crate::process::succeed;
 
-/// Arguments of the benchmark suite. The first run makes the request paths hot. The second visits
-/// further features, whose branches in those paths would otherwise count as never taken.
-const TRAINING: [&str; 2] = [
-    "--memory 2000 --warmup-max 0 --only sustained-peak,capacity,epoll,\
-     rf3-paced,commits",
-    "--smoke --only rf3-bulk,rf3-zstd,synced,acls,metrics,tls-produce,share,restart,\
-     txn-rf3-100,shards-wide,compaction",
+/// Arguments of `bench`. The first run makes the request paths hot. The others visit further
+/// features, whose branches in those paths would otherwise count as never taken.
+const TRAINING: [&str; 4] = [
+    "suite --memory 2000 --warmup-max 0 --only sustained-peak,capacity,epoll,rf3-paced,commits",
+    "suite --smoke --only rf3-bulk,synced,metrics,restart,txn-rf3-100,shards-wide",
+    "cpu --smoke --only zstd,compacted,share-small,acls-small",
+    "cpu --smoke --tls --only default-batches",
 ];
 
 /// Builds an instrumented binary, benchmarks it, and builds again with the profile.
@@ -31,8 +31,8 @@ pub(super) fn build(root: &Path) -> Result<PathBuf, String> {
     let instrumented = compile(&work, host, &flags, "thin")?;
     for arguments in TRAINING {
         let mut suite = harness::cargo();
-        suite.args(["run", "--release", "--package=bench", "--", "suite", "--targets=corelane"]);
-        suite.args(arguments.split(' '));
+        suite.args(["run", "--release", "--package=bench", "--"]);
+        suite.args(arguments.split(' ')).arg("--targets=corelane");
         suite.arg("--output").arg(work.join("training")).env("CORELANE_BIN", &instrumented);
         succeed(suite.env("LLVM_PROFILE_FILE", raw.join("%p%c.profraw")), "the training run")?;
     }

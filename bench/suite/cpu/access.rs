@@ -8,10 +8,9 @@ use client::requests::LATEST;
 use protocol::AlterUserScramCredentialsRequest;
 use protocol::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 
-use super::topics;
 use super::trial::{Trial, successes};
+use super::{acls, topics};
 use crate::cluster::Secured;
-use crate::suite::acls;
 use crate::suite::store::Measurement;
 
 const AUTHORIZED_TOPICS: u64 = 20;
@@ -25,8 +24,9 @@ const LOGIN: &str = "org.apache.kafka.common.security.scram.ScramLoginModule req
 
 /// ListOffsets for topics that one of this many ACLs allows.
 pub(super) fn authorize(trial: &mut Trial<'_>, acls: u64) -> Result<Measurement, String> {
-    acls::create(&trial.session, trial.scaled(acls) as usize)?;
-    let names = topics::ensure(&mut trial.connect()?, acls::ALLOWED_PREFIX, AUTHORIZED_TOPICS)?;
+    let mut client = trial.connect()?;
+    acls::create(&mut client, trial.scaled(acls) as usize)?;
+    let names = topics::ensure(&mut client, acls::ALLOWED_PREFIX, AUTHORIZED_TOPICS)?;
     topics::list_offsets(trial, AUTHORIZED_REQUESTS, &names, LATEST)
 }
 
@@ -62,8 +62,6 @@ pub(super) fn log_in(trial: &mut Trial<'_>, users: u64) -> Result<Measurement, S
         let request = AlterUserScramCredentialsRequest { upsertions, ..Default::default() };
         successes(client.call(&request)?.results.iter().map(|it| it.error_code))?;
     }
-    let testbed = &trial.session.testbed;
-    let (address, settings) =
-        (testbed.nodes[0].address.to_string(), testbed.cluster.settings().clone());
+    let (address, settings) = trial.endpoint();
     trial.repeat(LOGINS, || Ok(Client::open(&address, &settings).map(|_| 1)?))
 }

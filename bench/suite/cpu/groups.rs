@@ -8,13 +8,13 @@ use client::{Client, Topic, succeeded};
 use protocol::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
 use protocol::{Str, StreamsGroupHeartbeatRequest};
 
+use super::share::{Consumers, FETCH_RECORDS};
 use super::trial::Trial;
 use crate::frames::BatchShape;
 use crate::load::Plan;
 use crate::prebuilt::{PREFILL_SHAPE, prefill};
 use crate::suite::groups::{CONVERGENCE_TIMEOUT, Groups, HEARTBEAT_INTERVAL};
 use crate::suite::members::{LEAVE_EPOCH, REBALANCE_TIMEOUT_MS, member_id};
-use crate::suite::share::{Consumers, FETCH_RECORDS};
 use crate::suite::store::Measurement;
 
 /// The members of all streams or consumer groups in a round.

@@ -4,12 +4,12 @@ use client::requests::LATEST;
 
 use super::traffic::{BULK, CODEC, COMPACTED, Traffic, WIDE};
 use super::trial::{Subject, Trial};
-use super::{access, clients, groups, reads, scrape, topics};
+use super::{access, acls, clients, groups, reads, scrape, topics};
 use crate::suite::object_store::Backend;
 use crate::suite::rows::CORELANE_1;
 use crate::suite::store::Measurement;
 use crate::suite::testbed::Setup;
-use crate::suite::{acls, tiered};
+use crate::suite::tiered;
 
 /// The highest share of Kafka's CPU that passes.
 const LIMIT: f64 = 0.5;

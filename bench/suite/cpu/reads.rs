@@ -53,9 +53,7 @@ pub(super) fn replay_with_aborts(trial: &mut Trial<'_>, count: u64) -> Result<Me
 /// Reads at random offsets, each time on a new connection. The work is the seeks.
 pub(super) fn seeks(trial: &mut Trial<'_>, count: u64, bytes: i32) -> Result<Measurement, String> {
     let ((topic, records), mut random) = (plain_log(trial)?, Random::new(1));
-    let testbed = &trial.session.testbed;
-    let (address, settings) =
-        (testbed.nodes[0].address.to_string(), testbed.cluster.settings().clone());
+    let (address, settings) = trial.endpoint();
     trial.repeat(count, || {
         let request = requests::fetch(&topic, 0, random.below(records as u64) as i64, bytes);
         fetched(&Client::open_transport(&address, &settings)?.call_at(VERSION, &request)?)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::{Client, succeeded};
+use client::{Client, ClientSettings, succeeded};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use protocol::{ErrorCode, Request};
@@ -73,9 +73,15 @@ impl Trial<'_> {
         ((full as f64 * self.scale).round() as u64).max(1)
     }
 
-    pub(super) fn connect(&mut self) -> Result<Client, String> {
+    /// The node's address, and the settings of its clients.
+    pub(super) fn endpoint(&self) -> (String, ClientSettings) {
         let testbed = &self.session.testbed;
-        Ok(Client::open(&testbed.nodes[0].address.to_string(), testbed.cluster.settings())?)
+        (testbed.nodes[0].address.to_string(), testbed.cluster.settings().clone())
+    }
+
+    pub(super) fn connect(&self) -> Result<Client, String> {
+        let (address, settings) = self.endpoint();
+        Ok(Client::open(&address, &settings)?)
     }
 
     /// Repeats a round until the server is warm, and returns the medians of the last ones.

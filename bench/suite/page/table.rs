@@ -145,7 +145,7 @@ fn origin(result: &Measurement, target: Target) -> Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suite::rows::{CORELANE_1, KAFKA_1, MEMORY, SMALL, SOAK};
+    use crate::suite::rows::{COMMITS, CORELANE_1, KAFKA_1, MEMORY, SOAK};
 
     #[test]
     fn the_usual_origin_is_named_once_and_a_footnote_has_only_what_differs() {
@@ -156,8 +156,13 @@ mod tests {
             let result = Measurement { commit, machine, ..Measurement::of(1.0) };
             store.put(load.name, setup.name, &result).unwrap();
         };
-        let jobs =
-            [SOAK, (MEMORY, CORELANE_1), (SMALL, CORELANE_1), (MEMORY, KAFKA_1), (SMALL, KAFKA_1)];
+        let jobs = [
+            SOAK,
+            (MEMORY, CORELANE_1),
+            (COMMITS, CORELANE_1),
+            (MEMORY, KAFKA_1),
+            (COMMITS, KAFKA_1),
+        ];
         let render = || {
             let mut table = Table::new(&store, "heading", jobs);
             let cells = jobs.map(|job| table.marked("x", job)).join(" ");
@@ -174,7 +179,7 @@ mod tests {
 
         put(SOAK, "b+sim", "M, Linux, 9 MB of memory");
         put((MEMORY, KAFKA_1), "a+pgo", "N, Linux");
-        put((SMALL, KAFKA_1), "a", "N, Linux");
+        put((COMMITS, KAFKA_1), "a", "N, Linux");
         let expected = format!(
             "heading\n| x [1] x x x [2] x [2] |\n\nUnless noted, the benchmark {usual}.\n\n\
              [1] This was measured at commit `b`, with the `sim` build, with 9 MB of memory.\n\n\

@@ -1,5 +1,4 @@
-//! The cost of share consumption, with consumers that send what the Java client sends in its
-//! implicit acknowledgement mode.
+//! Share consumers that send what the Java client sends in its implicit acknowledgement mode.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,60 +9,19 @@ use bytes::Bytes;
 use client::frame::read_response;
 use client::{Client, Topic, succeeded};
 use loadgen::request_frame;
-use loadgen::significant;
 use protocol::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use protocol::{ShareFetchRequest, ShareGroupHeartbeatRequest, Str};
 
-use super::members::{LEAVE_EPOCH, member_id};
-use super::perf::{self, Perf};
-use super::session::{Round, Session};
-use super::store::Measurement;
-use super::testbed::Testbed;
 use crate::cluster::retry;
 use crate::load::{Load, Plan, RequestSource, Transfer};
+use crate::suite::members::{LEAVE_EPOCH, member_id};
+use crate::suite::testbed::Testbed;
 
-const BACKLOG: Perf = Perf {
-    partitions: 6,
-    records: 1_000_000,
-    record_bytes: 100,
-    is_json: false,
-    throughput: -1,
-    properties: &[],
-};
-const GROUPS: u64 = 10;
-const MEMBERS: usize = 12;
-const ROUND_SECONDS: f64 = 2.0;
+const JOIN_TIME: Duration = Duration::from_secs(2);
 const FETCH_VERSION: i16 = 2;
 /// The default `max.poll.records`.
 pub(super) const FETCH_RECORDS: i32 = 500;
 const ACCEPT: i8 = 1;
-
-/// Accepted records per CPU second. In each round, new groups read the same backlog.
-pub(super) fn consume(session: &mut Session<'_>) -> Result<Measurement, String> {
-    let (topic, records) =
-        (session.testbed.topic(BACKLOG.partitions)?, session.count(BACKLOG.records));
-    perf::produce(session, &topic.name, Perf { records, ..BACKLOG })?;
-    let (count, mut round) = (session.count(GROUPS), 0);
-    let duration = Duration::from_secs_f64(session.seconds(ROUND_SECONDS));
-    session.rounds(|Session { testbed, .. }| {
-        round += 1;
-        let names = Vec::from_iter((0..count).map(|index| format!("share{round}-{index}").into()));
-        let mut consumers = Consumers::join(testbed, &topic, &names, MEMBERS)?;
-        let plan = consumers.load.closed_loop(duration);
-        // Half of the backlog, so that few partitions run dry.
-        let requests_max = count * records / FETCH_RECORDS as u64 / 2;
-        let before = testbed.cpu_seconds()?;
-        let outcome = consumers.load.run(Plan { requests_max, ..plan })?;
-        let cost = (testbed.cpu_seconds()? - before) / outcome.records as f64;
-        consumers.leave()?;
-        if outcome.records == 0 {
-            return Err("no record was accepted".to_owned());
-        }
-        let rate = significant(outcome.records as f64 / outcome.elapsed.as_secs_f64());
-        let note = format!("{rate} records/s, {} per request", outcome.records / outcome.requests);
-        Ok(Round { value: 1.0 / cost, cost, note })
-    })
-}
 
 /// The members of share groups, with open sessions.
 pub(super) struct Consumers {
@@ -86,7 +44,7 @@ impl Consumers {
             results.into_iter().collect::<Result<(), _>>()
         })?;
         let mut load = connect(testbed, topic, &groups)?;
-        let plan = load.closed_loop(Duration::from_secs_f64(ROUND_SECONDS));
+        let plan = load.closed_loop(JOIN_TIME);
         // This opens the sessions and loads the share partitions.
         load.run(Plan { requests_max: plan.connections as u64, ..plan })?;
         Ok(Self { load, groups })

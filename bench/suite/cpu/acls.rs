@@ -1,10 +1,8 @@
-//! The cost of authorization with many ACLs.
+//! An authorizer with many ACLs.
 
 use client::{Client, succeeded};
 use protocol::CreateAclsRequest;
 use protocol::create_acls_request::AclCreation;
-
-use super::session::Session;
 
 /// There are no super users, because they skip the lookup.
 pub(super) const SETTINGS: &[(&str, &str)] = &[
@@ -20,7 +18,7 @@ const ALL_OPERATIONS: i8 = 2;
 const ALLOW: i8 = 3;
 
 /// Creates `count` ACLs, of which one applies to the loaded topics.
-pub(super) fn create(session: &Session<'_>, count: usize) -> Result<(), String> {
+pub(super) fn create(client: &mut Client, count: usize) -> Result<(), String> {
     let allow = |user: &str, name: &str, resource_pattern_type| AclCreation {
         resource_type: TOPIC,
         resource_name: name.into(),
@@ -35,7 +33,6 @@ pub(super) fn create(session: &Session<'_>, count: usize) -> Result<(), String> 
         |n: usize| allow(&format!("u{n}"), &format!("team{n}."), [LITERAL, PREFIXED][n % 2]);
     let all: Vec<_> =
         (1..count).map(other).chain([allow("ANONYMOUS", ALLOWED_PREFIX, PREFIXED)]).collect();
-    let mut client = Client::connect(session.testbed.nodes[0].address)?;
     all.chunks(1_000).try_for_each(|creations| {
         let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
         let response = client.call(&request)?;
