@@ -200,9 +200,7 @@ impl Client {
     pub fn read_frame(&mut self) -> Result<Bytes> {
         let mut prefix = [0; 4];
         self.stream.read_exact(&mut prefix)?;
-        let mut frame = vec![0; response_length(prefix)?];
-        self.stream.read_exact(&mut frame)?;
-        Ok(Bytes::from(frame))
+        Ok(self.stream.read_bytes(response_length(prefix)?)?.into())
     }
 
     /// The node's APIs and features. A Corelane node lists the feature [`SOFTWARE_NAME`]. Kafka

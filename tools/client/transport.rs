@@ -174,6 +174,16 @@ impl Stream {
             Self::Tls(stream) => &stream.sock,
         }
     }
+
+    /// Reads exactly `length` bytes. A socket fills the buffer without its being zeroed first.
+    pub(crate) fn read_bytes(&mut self, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(length);
+        let read = match self {
+            Self::Plain(socket) => socket.take(length as u64).read_to_end(&mut bytes)?,
+            Self::Tls(_) => self.take(length as u64).read_to_end(&mut bytes)?,
+        };
+        if read == length { Ok(bytes) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
 }
 
 impl Read for Stream {
