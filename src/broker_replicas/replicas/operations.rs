@@ -105,6 +105,7 @@ impl Operations {
         slice: &mut Slice,
     ) -> usize {
         let mut taken = 0;
+        slice.reserve(rest.len().min(limit));
         while taken < limit
             && let Some((index, (key, operation))) = rest.next()
         {
