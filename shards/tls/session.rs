@@ -17,6 +17,9 @@ use crate::mapping::MappingRules;
 const INCOMPLETE_BYTES_MAX: usize = 128 << 10;
 /// Handshake messages and alerts that the peer has not read.
 const OUTPUT_BYTES_MAX: usize = 128 << 10;
+/// The sending key is updated after this many bytes. From 128 GiB on, Java requests an update for
+/// each record in flight, and rustls closes the connection after 32 such requests.
+pub(crate) const KEY_BYTES_MAX: u64 = 120 << 30;
 
 /// The state of one side. After an error, only [`Session::take_output`] may be called.
 pub struct Session {
@@ -24,6 +27,8 @@ pub struct Session {
     rules: Option<Arc<MappingRules>>,
     incomplete: Vec<u8>,
     output: Vec<u8>,
+    /// What was encrypted since this side last began a key update.
+    pub(crate) key_bytes: u64,
     is_peer_closed: bool,
 }
 
@@ -62,7 +67,7 @@ impl Session {
 
     fn new(connection: Connection) -> Self {
         let (incomplete, output) = Default::default();
-        Self { connection, rules: None, incomplete, output, is_peer_closed: false }
+        Self { connection, rules: None, incomplete, output, key_bytes: 0, is_peer_closed: false }
     }
 
     /// The start of a record or handshake message whose end has not arrived.
@@ -125,6 +130,7 @@ impl Session {
             }
             other => Err(SessionError::Encrypt(format!("the TLS session cannot send: {other:?}"))),
         })
+        .inspect(|length| self.key_bytes += *length as u64)
     }
 
     /// Writes the `close_notify` alert to `wire` and returns its length.
@@ -160,7 +166,14 @@ impl Session {
     fn step(&mut self, wire: &mut [u8], plain: &mut BytesMut) -> (usize, Result<Progress, Error>) {
         either!(&mut self.connection, it => {
             let UnbufferedStatus { mut discard, state } = it.process_tls_records(wire);
-            let progress = state.and_then(|it| handle(it, &mut discard, plain, &mut self.output));
+            let progress = state.and_then(|state| match state {
+                ConnectionState::WriteTraffic(traffic) if self.key_bytes >= KEY_BYTES_MAX => {
+                    self.key_bytes = 0;
+                    // This fails in TLS 1.2, which has no key updates.
+                    Ok(traffic.refresh_traffic_keys().map_or(Progress::Blocked, |()| Progress::More))
+                }
+                other => handle(other, &mut discard, plain, &mut self.output),
+            });
             (discard, progress)
         })
     }

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificate::Certificate;
 use crate::properties::Properties;
+use crate::session::KEY_BYTES_MAX;
 use crate::signature::{SCHEMES, SigningKey};
 use crate::trust::Trust;
 use crate::{ConfigError, Context, Registry, Session, SessionError, SystemProperties};
@@ -84,22 +85,37 @@ fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, SessionError> {
     Ok(plain)
 }
 
-/// The client's principal, once a request has arrived.
-pub(crate) fn connect(
+/// The client's session and the server's.
+fn shake_hands(
     client: &TlsListener,
     server: &Context,
     host: &str,
-) -> Result<String, SessionError> {
+) -> Result<(Session, Session), SessionError> {
     let (mut client, mut server) = (load(client)?.connect(host)?, server.accept()?);
     client.receive(&mut [], &mut BytesMut::new())?;
     while client.has_output() {
         deliver(&client.take_output(), &mut server)?;
         deliver(&server.take_output(), &mut client)?;
     }
+    Ok((client, server))
+}
+
+fn transmit(text: &str, from: &mut Session, to: &mut Session) -> Result<(), SessionError> {
     let mut wire = [0; 100];
-    let length = client.encrypt(b"request", &mut wire)?;
-    assert_eq!(deliver(&wire[..length], &mut server)?, "request");
-    assert!(server.incomplete().is_empty());
+    let length = from.encrypt(text.as_bytes(), &mut wire)?;
+    assert_eq!(deliver(&wire[..length], to)?, text);
+    assert!(to.incomplete().is_empty());
+    Ok(())
+}
+
+/// The client's principal, once a request has arrived.
+pub(crate) fn connect(
+    client: &TlsListener,
+    server: &Context,
+    host: &str,
+) -> Result<String, SessionError> {
+    let (mut client, mut server) = shake_hands(client, server, host)?;
+    transmit("request", &mut client, &mut server)?;
     Ok(server.principal()?.as_deref().unwrap_or("ANONYMOUS").to_owned())
 }
 
@@ -342,6 +358,24 @@ fn only_enabled_protocols_and_suites_are_negotiated() {
         connect(&listener(None, &[&own], &[]), &server, "broker").unwrap();
         let result = connect(&listener(None, &[&own], &[(key, other)]), &server, "broker");
         assert_fails(result, "incompatible");
+    }
+}
+
+#[test]
+fn the_sending_key_is_updated_before_java_requests_that() {
+    const { assert!(KEY_BYTES_MAX + (4 << 30) < 1 << 37) };
+    let own = identity("broker", None, &[]);
+    for (protocol, updates) in [("TLSv1.3", true), ("TLSv1.2", false)] {
+        let settings = listener(Some(&own), &[&own], &[("ssl.enabled.protocols", protocol)]);
+        let (mut client, mut server) =
+            shake_hands(&settings, &load(&settings).unwrap(), "broker").unwrap();
+        server.key_bytes = KEY_BYTES_MAX - 1;
+        for expected in [false, updates, false] {
+            transmit("request", &mut client, &mut server).unwrap();
+            assert_eq!(server.has_output(), expected, "{protocol}");
+            deliver(&server.take_output(), &mut client).unwrap();
+            transmit("response", &mut server, &mut client).unwrap();
+        }
     }
 }
 

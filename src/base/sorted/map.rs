@@ -188,12 +188,12 @@ impl<K: Ord, V> SortedMap<K, V> {
         }
     }
 
-    /// Adds an entry without a search. Its key must be greater than all others.
+    /// Adds an entry without a search.
+    ///
+    /// # Panics
+    /// Unless its key is greater than all others.
     pub fn push(&mut self, key: K, value: V) {
-        debug_assert!(
-            self.last_key_value().is_none_or(|(last, _)| *last < key),
-            "keys must ascend"
-        );
+        assert!(self.last_key_value().is_none_or(|(last, _)| *last < key), "keys must ascend");
         self.leaves.insert(self.leaves.end(), (key, value));
     }
 
