@@ -51,10 +51,10 @@ const TRAFFIC: &[Load] = &[
     }),
     load("compacted", |it| BULK.on(COMPACTED).run(it, 300_000, "--record-size 100 --keys uniform")),
     load("keyed", |it| WIDE.run(it, 10_000, "--groups 1 --consumers 5")),
-    load("keyed-min-bytes", |it| WIDE.patient(it, 10_000, "--groups 1 --consumers 5")),
+    load("keyed-min-bytes", |it| WIDE.with_min_bytes(it, 10_000, "--groups 1 --consumers 5")),
     load("keyed-no-sessions", |it| WIDE.run(it, 5_000, "--consumers 5 --no-fetch-sessions")),
     load("keyed-no-sessions-min-bytes", |it| {
-        WIDE.patient(it, 5_000, "--consumers 5 --no-fetch-sessions")
+        WIDE.with_min_bytes(it, 5_000, "--consumers 5 --no-fetch-sessions")
     }),
     load("keyed-transactions", |it| WIDE.run(it, 5_000, "--transaction-ms 100")),
     load("many-producers", |it| Traffic::of(2_000).run(it, 5_000, "--record-size 200")),

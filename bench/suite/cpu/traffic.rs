@@ -83,7 +83,7 @@ impl<'a> Traffic<'a> {
     }
 
     /// The same with consumers that wait for a megabyte.
-    pub(super) fn patient(
+    pub(super) fn with_min_bytes(
         self,
         trial: &mut Trial<'_>,
         rate: u64,
