@@ -1,7 +1,5 @@
 //! ListOffsets: each partition's owner searches its log.
 
-use std::cell::OnceCell;
-
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex, millis};
@@ -45,14 +43,16 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let is_follower = request.replica_id >= 0;
     let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
     set_search_timeout(exchange, &request);
-    let topics =
-        request.topics.into_iter().map(|topic| ((topic.name, OnceCell::new()), topic.partitions));
+    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+        let is_allowed = is_broker
+            || topic.partitions.is_empty()
+            || exchange.access().allows(Describe, Topic, &topic.name);
+        ((topic.name, is_allowed), topic.partitions)
+    }));
     fan_out_topics(
         exchange,
         topics,
-        move |exchange, (topic, is_allowed), partition| {
-            let is_allowed = is_allowed
-                .get_or_init(|| is_broker || exchange.access().allows(Describe, Topic, topic));
+        |exchange, (topic, is_allowed), partition| {
             let known = match is_allowed {
                 true => is_known(partition.timestamp, version),
                 false => Err(Topic.error()),

@@ -31,7 +31,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     fan_out_topics(
         exchange,
         topics,
-        move |exchange, topic, requested| {
+        |exchange, topic, requested| {
             let route = match is_broker || exchange.access().allows(Describe, Topic, topic) {
                 true => exchange.cx.locate(topic, PartitionIndex(requested.partition)),
                 false => Err(Topic.error()),

@@ -221,7 +221,7 @@ fn a_repeated_partition_is_added_once_and_has_each_result() {
 }
 
 #[test]
-fn no_further_piece_is_sent_after_a_timeout() {
+fn no_partition_of_a_wide_deletion_waits_for_the_results_of_others() {
     const PARTITIONS: usize = 20_000;
     let mut harness = Harness::new();
     harness.fixture.register_broker(2);
@@ -234,7 +234,7 @@ fn no_further_piece_is_sent_after_a_timeout() {
         Request::Partitions(operations) => operations.len(),
         other => panic!("{other:?}"),
     });
-    assert!((1..PARTITIONS).contains(&sent.sum()));
+    assert_eq!(sent.sum::<usize>(), PARTITIONS);
     assert!(harness.wait(1).0 > 0);
     harness.fixture.advance(Duration::from_secs(1));
     harness.turn(Handlers::on_time);

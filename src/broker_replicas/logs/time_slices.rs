@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use base::Token;
 use io_api::{Tunable, Tuning};
 
-/// The slices for which a shard validates per turn as requests arrive. They cover a full batch of
-/// librdkafka, which has 1 MB and 10,000 records.
-pub(crate) const ATTEMPT_SLICES: usize = 3;
+/// The work for which a shard validates per turn as requests arrive. It covers far more than a
+/// usual `batch.size`.
+pub(crate) const WORK_PER_TURN: usize = 2 << 20;
 /// Concurrent validations. Each may hold a window of [`records::ZSTD_WINDOW_LOG_MAX`], an encoder
 /// and a receive chunk.
 pub(crate) const VALIDATIONS_MAX: usize = 3;
 /// Concurrent timestamp searches. They have their own limit so that readers cannot block writers.
 pub(crate) const SEARCHES_MAX: usize = 1;
 /// The work of each running task per turn.
-pub(crate) const WORK_PER_SLICE: usize = 512 << 10;
+pub(crate) const WORK_PER_SLICE: usize = WORK_PER_TURN / (VALIDATIONS_MAX + SEARCHES_MAX);
 /// The most turns without tasks after a long step. They let a waiting Produce request complete.
 const OWED_MAX: usize = 5;
 const SLICE: Tunable = Tunable::new("decompression slice", 20, WORK_PER_SLICE as u32);
@@ -41,16 +41,11 @@ impl Budget {
     #[inline]
     pub(crate) fn for_attempts(tuning: Tuning) -> Self {
         let slice = SLICE.count(tuning);
-        Self { start_min: slice, ..Self::new(slice * ATTEMPT_SLICES) }
+        Self { start_min: slice, ..Self::new(slice * (VALIDATIONS_MAX + SEARCHES_MAX)) }
     }
 
     pub(crate) fn admits_batch(&self) -> bool {
         self.left() >= self.start_min
-    }
-
-    /// Whether these attempts have taken a slice or more.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.spent >= self.start_min
     }
 
     pub(crate) fn left(&self) -> usize {

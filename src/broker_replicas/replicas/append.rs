@@ -67,8 +67,6 @@ pub(super) struct LeaderAppender {
     windows: MemoryWaiter,
     /// For this turn's first attempts at batches.
     budget: Budget,
-    /// Whether the last turn had no time for `validating`.
-    are_slices_due: bool,
     codecs: IdleCodecs,
     pub(super) delegator: Delegator,
     pub(super) worker: Worker,
@@ -94,7 +92,6 @@ impl LeaderAppender {
             lacking_windows: VecDeque::new(),
             windows: setup.shared.windows.waiter(),
             budget: Budget::for_attempts(setup.tuning),
-            are_slices_due: false,
             codecs: IdleCodecs::default(),
             delegator: Delegator::new(setup.tuning),
             worker: Worker::default(),
@@ -224,11 +221,6 @@ impl LeaderAppender {
         validations.filter(|validation| validation.has_begun()).count()
     }
 
-    #[cfg(test)]
-    pub(super) fn suspended_work(&self) -> usize {
-        self.queues.values().filter_map(|queue| Some(queue.validation.as_ref()?.work())).sum()
-    }
-
     #[inline(never)]
     fn run_queues(
         &mut self,
@@ -249,23 +241,18 @@ impl LeaderAppender {
                 self.resume(cx, logs, partitions, purgatory, token);
             }
         }
-        // Arriving batches cannot starve the two queues, but make them alternate.
-        let is_busy = self.budget.is_busy();
+        // Arriving batches cannot starve those that wait.
         self.budget = Budget::for_attempts(cx.setup.tuning);
-        while !(is_busy && self.are_slices_due)
-            && self.budget.admits_batch()
+        while self.budget.admits_batch()
             && let Some(token) = self.unattempted.pop()
         {
             self.resume(cx, logs, partitions, purgatory, token);
         }
-        self.are_slices_due = is_busy && self.budget.is_busy() && !self.validating.is_empty();
-        if !self.are_slices_due {
-            let mut validating = std::mem::take(&mut self.validating);
-            validating.run(cx.setup.tuning, |token, budget, is_contended| {
-                self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
-            });
-            self.validating = validating;
-        }
+        let mut validating = std::mem::take(&mut self.validating);
+        validating.run(cx.setup.tuning, |token, budget, is_contended| {
+            self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
+        });
+        self.validating = validating;
         self.borrow_windows(cx.now.mono);
     }
 

@@ -365,10 +365,6 @@ impl Exchange<'_> {
         self.requests.expire(&mut self.cx, self.id)
     }
 
-    pub(super) fn is_expired(&mut self) -> bool {
-        self.requests.is_expired(self.id)
-    }
-
     pub fn await_metadata(&mut self) {
         self.requests.await_metadata(self.id);
     }

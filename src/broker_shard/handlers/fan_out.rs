@@ -1,8 +1,5 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
-use std::iter::Peekable;
-use std::vec::IntoIter;
-
 use base::{Duration, ShardId};
 use network::ErrorCodes;
 use protocol::ErrorCode;
@@ -70,7 +67,7 @@ pub fn fan_out<L: 'static, P: Part>(
     for (label, route) in parts {
         routed.add(label, route, Vec::new);
     }
-    send(exchange, routed, |exchange, replies| finish(exchange, replies.into_outcomes()));
+    send(exchange, routed, finish);
 }
 
 /// [`fan_out`] for a request with one part and no timeout.
@@ -90,66 +87,27 @@ pub fn send_one<P: Part>(
 }
 
 /// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
-/// index and route. A large request runs in pieces, one after the other.
-pub fn fan_out_topics<N: 'static, Q: 'static, O: TypedRequest<Operation>>(
+/// index and route.
+pub fn fan_out_topics<N: 'static, Q, P: Part>(
     exchange: &mut Exchange<'_>,
-    topics: impl IntoIterator<Item = (N, Vec<Q>), IntoIter: 'static>,
-    route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<(PartitionKey, O)>) + 'static,
-    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, Result<O::Reply, ErrorCode>>) + 'static,
+    topics: impl IntoIterator<Item = (N, Vec<Q>)>,
+    route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>),
+    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, P::Outcome>) + 'static,
 ) {
-    let (topics, partitions) = (topics.into_iter().peekable(), IntoIter::default());
-    let pieces = Pieces { topics, partitions, names: Vec::new() };
-    pieces.send_next(exchange, Gather::default(), route_partition, finish);
-}
-
-/// The topics of a request, as far as they are routed.
-struct Pieces<N, Q, I: Iterator> {
-    topics: Peekable<I>,
-    /// The rest of the last topic in `names`.
-    partitions: IntoIter<Q>,
-    names: Vec<(N, usize)>,
-}
-
-impl<N: 'static, Q: 'static, I: Iterator<Item = (N, Vec<Q>)> + 'static> Pieces<N, Q, I> {
-    fn is_routed(&mut self) -> bool {
-        self.partitions.len() == 0 && self.topics.peek().is_none()
+    let mut routed = Gather::default();
+    let mut names = Vec::new();
+    for (name, partitions) in topics {
+        routed.reserve(partitions.len());
+        let count = partitions.len();
+        for partition in partitions {
+            let (index, route) = route_partition(exchange, &name, partition);
+            routed.add(index, route, Vec::new);
+        }
+        names.push((name, count));
     }
-
-    fn send_next<P: Part>(
-        mut self,
-        exchange: &mut Exchange<'_>,
-        mut routed: Gather<i32, P, P::Outcome>,
-        route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>) + 'static,
-        finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, P::Outcome>) + 'static,
-    ) {
-        if self.is_routed() {
-            let outcomes = TopicOutcomes { names: self.names, outcomes: routed.into_outcomes() };
-            return finish(exchange, outcomes);
-        }
-        routed.forget_owners();
-        // After a timeout, replies to the last piece may still come, so no other is sent.
-        let is_expired = exchange.is_expired();
-        let elements = if is_expired { usize::MAX } else { exchange.caches.inline_elements_max };
-        for _ in 0..elements {
-            if let Some(((name, _), partition)) = self.names.last().zip(self.partitions.next()) {
-                let (index, route) = route_partition(exchange, name, partition);
-                let route = if is_expired { route.and(Err(P::timed_out())) } else { route };
-                routed.add(index, route, Vec::new);
-            } else if let Some((name, partitions)) = self.topics.next() {
-                routed.reserve(partitions.len());
-                self.names.push((name, partitions.len()));
-                self.partitions = partitions.into_iter();
-            } else {
-                break;
-            }
-        }
-        if !self.is_routed() {
-            // This ends the turn without the request's timer, which may hold its timeout.
-            routed.await_reply(exchange.cx.setup.shard);
-            exchange.cx.mail.charge_work(exchange.cx.setup.shard, elements);
-        }
-        send(exchange, routed, |it, routed| self.send_next(it, routed, route_partition, finish));
-    }
+    send(exchange, routed, move |exchange, outcomes| {
+        finish(exchange, TopicOutcomes { names, outcomes });
+    });
 }
 
 /// Outcomes grouped by topic, in request order.
@@ -185,7 +143,7 @@ impl<N: Send + 'static, T: Send + 'static> TopicOutcomes<N, T> {
     }
 }
 
-fn send<L: 'static, P: Part, F: FnOnce(&mut Exchange<'_>, Gather<L, P, P::Outcome>) + 'static>(
+fn send<L: 'static, P: Part, F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static>(
     exchange: &mut Exchange<'_>,
     mut replies: Gather<L, P, P::Outcome>,
     finish: F,
@@ -220,7 +178,7 @@ impl<L, P, F> Continuation for FanOut<L, P, F>
 where
     L: 'static,
     P: Part,
-    F: FnOnce(&mut Exchange<'_>, Gather<L, P, P::Outcome>) + 'static,
+    F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 {
     type Request = P::Batch;
 
@@ -244,12 +202,12 @@ impl<L, P, F> FanOut<L, P, F>
 where
     L: 'static,
     P: Part,
-    F: FnOnce(&mut Exchange<'_>, Gather<L, P, P::Outcome>) + 'static,
+    F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 {
     fn advance(self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.replies.is_complete() {
             let Self { replies, finish } = *self;
-            finish(exchange, replies);
+            finish(exchange, replies.into_outcomes());
         } else {
             exchange.wait(self);
         }

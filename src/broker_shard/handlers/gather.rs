@@ -57,7 +57,11 @@ impl<L, P, T> Gather<L, P, T> {
             Ok(routed) => routed,
             Err(outcome) => return self.slots.push((label, Slot::Done(outcome))),
         };
-        let index = self.ensure_owner(shard, new_list);
+        let index = self.find(shard).unwrap_or_else(|index| {
+            self.owners.insert(index, Owner { shard, unsent: new_list(), last: None });
+            self.owners_left += 1;
+            index
+        });
         let owner = &mut self.owners[index];
         owner.unsent.push(part);
         let previous = owner.last.replace(self.slots.len());
@@ -119,29 +123,10 @@ impl<L, P, T> Gather<L, P, T> {
         })
     }
 
-    /// Prepares for further parts, once it is complete.
-    pub(super) fn forget_owners(&mut self) {
-        self.owners.clear();
-    }
-
-    /// Makes `shard` an owner, even if it gets no part.
-    pub(super) fn await_reply(&mut self, shard: ShardId) {
-        self.ensure_owner(shard, Vec::new);
-    }
-
     /// Empties it for the next request, once it is complete.
     pub(super) fn reset(&mut self) {
         base::reset(&mut self.slots);
         base::reset(&mut self.owners);
-    }
-
-    #[inline(always)]
-    fn ensure_owner(&mut self, shard: ShardId, new_list: impl FnOnce() -> Vec<P>) -> usize {
-        self.find(shard).unwrap_or_else(|index| {
-            self.owners.insert(index, Owner { shard, unsent: new_list(), last: None });
-            self.owners_left += 1;
-            index
-        })
     }
 
     fn find(&self, shard: ShardId) -> Result<usize, usize> {

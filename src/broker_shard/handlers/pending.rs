@@ -308,10 +308,6 @@ impl<C> PendingRequests<C> {
         true
     }
 
-    pub(super) fn is_expired(&mut self, id: Token) -> bool {
-        self.server.state_mut(id).is_some_and(|it| it.is_expired)
-    }
-
     /// Expires overdue requests, and ends long polls that must keep memory which others wait for.
     fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;

@@ -29,8 +29,7 @@ use crate::logs::testing::*;
 use crate::logs::{ReplicaEvent, VALIDATIONS_MAX};
 use crate::replicas::FollowerLogs;
 
-const WORK_PER_TURN: usize = ATTEMPT_SLICES * WORK_PER_SLICE;
-const BOMB_BYTES: usize = 16 * WORK_PER_SLICE;
+const BOMB_BYTES: usize = 4 * WORK_PER_TURN;
 const BOMB_RECORDS: i32 = 128;
 /// Only the last record of a [`bomb`] has this timestamp.
 const LAST_TIMESTAMP: i64 = 1_000;
@@ -349,23 +348,6 @@ fn validations_share_a_fixed_budget_per_turn() {
     assert_eq!(results, expected);
     test.produce(0, 0, batch(b"small"));
     assert!(!test.replicas.appender().has_work());
-}
-
-#[test]
-fn beside_busy_arrivals_the_waiting_and_the_long_batches_alternate() {
-    let mut test = Fixture::new(MANY);
-    let work = |test: &Fixture| test.replicas.appender().suspended_work();
-    for turn in 0..3 {
-        let before = work(&test);
-        test.produce(2 * turn, 1, bomb(0));
-        test.produce(2 * turn + 1, 1, bomb(0));
-        test.turn();
-        // Those that find no place among the long validations lose their work.
-        assert!(work(&test) - before < 2 * WORK_PER_TURN + WORK_PER_SLICE / 2, "turn {turn}");
-        assert_eq!(work(&test) > before, turn < 2, "turn {turn}");
-    }
-    test.run();
-    assert_eq!(test.results(), (vec![(1, OK, 0); MANY as usize], 0));
 }
 
 #[test]

@@ -106,10 +106,9 @@ fn a_wide_fetch_is_decoded_and_encoded_on_another_thread() {
 }
 
 #[test]
-fn the_pieces_of_a_wide_query_keep_their_order() {
+fn the_results_of_a_wide_query_keep_their_order() {
     let mut world = world();
     let mut request = client::list_offsets("t", 0, -1);
-    // The second piece has no partition that exists.
     let indexes = || (0..2 * ELEMENTS).chain([0]);
     let mut first = request.topics[0].clone();
     first.partitions = vec![first.partitions[0].clone(); indexes().count()];
