@@ -170,7 +170,8 @@ impl Session {
                 ConnectionState::WriteTraffic(traffic) if self.key_bytes >= KEY_BYTES_MAX => {
                     self.key_bytes = 0;
                     // This fails in TLS 1.2, which has no key updates.
-                    Ok(traffic.refresh_traffic_keys().map_or(Progress::Blocked, |()| Progress::More))
+                    let result = traffic.refresh_traffic_keys();
+                    Ok(if result.is_ok() { Progress::More } else { Progress::Blocked })
                 }
                 other => handle(other, &mut discard, plain, &mut self.output),
             });

@@ -99,7 +99,7 @@ impl Kind {
         let rereads = rejoins || kafka.iter().any(|it| it.reread > 0);
         let reread = if rereads { UNCOMMITTED_RECORDS_MAX } else { 0 };
         let margin = self.margin(if has_moved { self.blind_ms } else { 0 });
-        // A client that happens to refresh its metadata during a deletion fails until the next time.
+        // A client that refreshes its metadata during a deletion fails until the next time.
         let unaware_ms = if scene.has(scene::Kind::Delete) { self.blind_ms } else { 0 };
         let errors = margin.errors + unaware_ms / PARTITION_INTERVAL_MS;
         Harm::limit(kafka, Harm { reread, errors, ..margin })

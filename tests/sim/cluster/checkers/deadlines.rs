@@ -2,8 +2,8 @@
 //!
 //! A request's clock starts when it is fully sent and the previous response on its connection has
 //! arrived. It restarts after the broker itself was paused, isolated or starting. A leader may
-//! hold a write with `acks=1` while its peers are silent (decision 0106), so they restart that clock
-//! too. Kafka does not apply the request's timeout to such a write either.
+//! hold a write with `acks=1` while its peers are silent (decision 0106), so they restart that
+//! clock too. Kafka does not apply the request's timeout to such a write either.
 //!
 //! With a small memory budget a request may wait unread behind others of its kind, so its clock
 //! also restarts whenever one of those makes progress. Admin requests never excuse data requests.
