@@ -42,9 +42,7 @@ pub(crate) fn add(session: &Session, run: &mut Run) {
     let client_id = session.settings().client_id().unwrap_or(CLIENT_ID);
     for step in &mut run.steps {
         let Some(query) = query(step) else { continue };
-        let mut worst = spikes::explain(&recordings, &query);
-        worst.spikes.retain(|it| concerns(it, client_id));
-        let mut causes = Causes::new(worst, &query);
+        let mut causes = Causes::new(spikes::explain(&recordings, &query), &query);
         // A spike that the list omits also accounts for a delay.
         let all = spikes::explain(&recordings, &Query { spikes_max: usize::MAX, ..query.clone() });
         causes.add_unrecorded(&step.timeline, slow_ms, &explained(&all.spikes, &query, client_id));
@@ -72,15 +70,12 @@ fn seconds(query: &Query, unix_ms: i64) -> f64 {
     unix_ms.saturating_sub(query.range.start).max(0) as f64 / 1e3
 }
 
-/// Another client's quota or slowness does not delay this one.
-fn concerns(spike: &Spike, client_id: &str) -> bool {
-    !matches!(spike.cause, Cause::Quota | Cause::SlowClient)
-        || spike.client_id.as_deref() == Some(client_id)
-}
-
 /// The seconds in which the spikes can have delayed this client.
 fn explained(spikes: &[Spike], query: &Query, client_id: &str) -> Vec<Range<f64>> {
-    let relevant = spikes.iter().filter(|it| concerns(it, client_id));
+    let relevant = spikes.iter().filter(|it| {
+        !matches!(it.cause, Cause::Quota | Cause::SlowClient)
+            || it.client_id.as_deref() == Some(client_id)
+    });
     relevant.map(|it| seconds(query, it.start_ms)..seconds(query, it.end_ms) + AFTERMATH).collect()
 }
 
