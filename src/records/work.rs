@@ -8,9 +8,9 @@ use crate::codec::{Codec, Compression};
 /// Starting on a compressed batch with an idle decoder.
 pub(crate) const BATCH: usize = 2_000;
 /// Parsing a record in one step.
-pub(crate) const RECORD: usize = 20;
+pub(crate) const RECORD: usize = 26;
 /// Parsing one field of a record, in a scan that can pause after each.
-pub(crate) const FIELD: usize = 10;
+pub(crate) const FIELD: usize = 15;
 /// Parsing and encoding the fields before a record's key.
 pub(crate) const RECORD_COPY: usize = 50;
 

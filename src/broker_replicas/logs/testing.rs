@@ -20,7 +20,7 @@ use shard_messages::{
     OperationOutput, PartitionKey, ReadCause, Reply, Request,
 };
 
-pub(crate) use super::time_slices::{SEARCHES_MAX, WORK_PER_SLICE, WORK_PER_TURN};
+pub(crate) use super::time_slices::{ATTEMPT_SLICES, SEARCHES_MAX, WORK_PER_SLICE};
 use super::{Batches, LogManager, LogUpdate, NewLog, PartitionConfig, StoredLog};
 use crate::budgets::Resources;
 use crate::context::Context;

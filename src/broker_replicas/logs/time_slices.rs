@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use base::Token;
 use io_api::{Tunable, Tuning};
 
-/// The work for which a shard validates per turn as requests arrive. It covers far more than a
-/// usual `batch.size`.
-pub(crate) const WORK_PER_TURN: usize = 2 << 20;
+/// The slices for which a shard validates per turn as requests arrive. They cover a full batch of
+/// librdkafka, which has 1 MB and 10,000 records.
+pub(crate) const ATTEMPT_SLICES: usize = 3;
 /// Concurrent validations. Each may hold a window of [`records::ZSTD_WINDOW_LOG_MAX`], an encoder
 /// and a receive chunk.
 pub(crate) const VALIDATIONS_MAX: usize = 3;
 /// Concurrent timestamp searches. They have their own limit so that readers cannot block writers.
 pub(crate) const SEARCHES_MAX: usize = 1;
 /// The work of each running task per turn.
-pub(crate) const WORK_PER_SLICE: usize = WORK_PER_TURN / (VALIDATIONS_MAX + SEARCHES_MAX);
+pub(crate) const WORK_PER_SLICE: usize = 512 << 10;
 /// The most turns without tasks after a long step. They let a waiting Produce request complete.
 const OWED_MAX: usize = 5;
 const SLICE: Tunable = Tunable::new("decompression slice", 20, WORK_PER_SLICE as u32);
@@ -29,11 +29,13 @@ pub(crate) struct Budget {
     spent: usize,
     /// No batch is begun with less than this left.
     start_min: usize,
+    /// Whether a batch that exceeds the budget can continue later, instead of starting again.
+    keeps_progress: bool,
 }
 
 impl Budget {
     pub(crate) fn new(work: usize) -> Self {
-        Self { granted: work, spent: 0, start_min: 1 }
+        Self { granted: work, spent: 0, start_min: 1, keeps_progress: true }
     }
 
     /// For first attempts at batches. Each gets at least a slice, so one that does not complete has
@@ -41,11 +43,27 @@ impl Budget {
     #[inline]
     pub(crate) fn for_attempts(tuning: Tuning) -> Self {
         let slice = SLICE.count(tuning);
-        Self { start_min: slice, ..Self::new(slice * (VALIDATIONS_MAX + SEARCHES_MAX)) }
+        Self { start_min: slice, ..Self::new(slice * ATTEMPT_SLICES) }
     }
 
     pub(crate) fn admits_batch(&self) -> bool {
         self.left() >= self.start_min
+    }
+
+    /// Notes whether the queue of long batches has a running place for the next one.
+    pub(crate) fn keep_progress(&mut self, has_capacity: bool) {
+        self.keeps_progress = has_capacity;
+    }
+
+    /// Whether an attempt at a batch with this expected work would only be repeated.
+    #[inline]
+    pub(crate) fn would_waste(&self, expected: impl FnOnce() -> usize) -> bool {
+        !self.keeps_progress && expected() > self.left()
+    }
+
+    /// Whether these attempts have taken a slice or more.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.spent >= self.start_min
     }
 
     pub(crate) fn left(&self) -> usize {

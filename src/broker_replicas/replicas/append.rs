@@ -67,6 +67,8 @@ pub(super) struct LeaderAppender {
     windows: MemoryWaiter,
     /// For this turn's first attempts at batches.
     budget: Budget,
+    /// Whether the last turn had no time for `validating`.
+    are_slices_due: bool,
     codecs: IdleCodecs,
     pub(super) delegator: Delegator,
     pub(super) worker: Worker,
@@ -92,6 +94,7 @@ impl LeaderAppender {
             lacking_windows: VecDeque::new(),
             windows: setup.shared.windows.waiter(),
             budget: Budget::for_attempts(setup.tuning),
+            are_slices_due: false,
             codecs: IdleCodecs::default(),
             delegator: Delegator::new(setup.tuning),
             worker: Worker::default(),
@@ -196,7 +199,7 @@ impl LeaderAppender {
         if logs.may_have_blocked() || !self.queues.is_empty() || self.has_work() {
             self.run_queues(cx, logs, partitions, purgatory);
         }
-        self.budget = Budget::for_attempts(cx.setup.tuning);
+        self.renew_budget(cx.setup);
     }
 
     pub(super) fn has_queue(&self, token: Token) -> bool {
@@ -221,6 +224,11 @@ impl LeaderAppender {
         validations.filter(|validation| validation.has_begun()).count()
     }
 
+    #[cfg(test)]
+    pub(super) fn suspended_work(&self) -> usize {
+        self.queues.values().filter_map(|queue| Some(queue.validation.as_ref()?.work())).sum()
+    }
+
     #[inline(never)]
     fn run_queues(
         &mut self,
@@ -241,25 +249,37 @@ impl LeaderAppender {
                 self.resume(cx, logs, partitions, purgatory, token);
             }
         }
-        // Arriving batches cannot starve those that wait.
-        self.budget = Budget::for_attempts(cx.setup.tuning);
-        while self.budget.admits_batch()
+        // Arriving batches cannot starve the two queues, but make them alternate.
+        let is_busy = self.budget.is_busy();
+        self.renew_budget(cx.setup);
+        while !(is_busy && self.are_slices_due)
+            && self.budget.admits_batch()
             && let Some(token) = self.unattempted.pop()
         {
             self.resume(cx, logs, partitions, purgatory, token);
         }
-        let mut validating = std::mem::take(&mut self.validating);
-        validating.run(cx.setup.tuning, |token, budget, is_contended| {
-            self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
-        });
-        self.validating = validating;
+        self.are_slices_due = is_busy && self.budget.is_busy() && !self.validating.is_empty();
+        if !self.are_slices_due {
+            let mut validating = std::mem::take(&mut self.validating);
+            validating.run(cx.setup.tuning, |token, budget, is_contended| {
+                self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
+            });
+            self.validating = validating;
+        }
         self.borrow_windows(cx.now.mono);
     }
 
-    /// Queues a partition whose validation has run out of its first budget.
+    #[inline]
+    fn renew_budget(&mut self, setup: &Setup) {
+        self.budget = Budget::for_attempts(setup.tuning);
+        self.budget.keep_progress(self.validating.has_capacity());
+    }
+
+    /// Queues a partition whose validation has run out of its first budget, or is expected to.
     fn await_time(&mut self, token: Token) {
         let queue = self.queues.get_mut(&token).expect("the batch is queued");
-        if !queue.validation.as_ref().is_some_and(|it| it.has_begun()) {
+        let has_begun = queue.validation.as_ref().is_some_and(|it| it.has_begun());
+        if !has_begun && !self.budget.admits_batch() {
             queue.validation = None;
             return self.unattempted.push(queue.batches[0].slot.request, token);
         }
@@ -268,6 +288,7 @@ impl LeaderAppender {
             (queue.validation, queue.window) = (None, None);
         }
         self.validating.push(token);
+        self.budget.keep_progress(self.validating.has_capacity());
     }
 
     fn borrow_windows(&mut self, now: Instant) {
@@ -384,6 +405,9 @@ fn try_append(
     let mut validation = match started {
         Some(validation) => *validation,
         None => match Validation::start(log.config(), now, &part.records) {
+            Ok(validation) if budget.would_waste(|| validation.expected_work(partition)) => {
+                return Err(Box::new(validation));
+            }
             Ok(validation) => validation,
             Err(error) => return invalid(error),
         },

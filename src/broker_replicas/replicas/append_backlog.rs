@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use base::Map;
 use io_api::{Tunable, Tuning};
+use records::BatchHeader;
 use shard_messages::{AppendPartition, PartitionKey};
 
 use super::append::ClientBatch;
@@ -15,11 +16,15 @@ use super::append::ClientBatch;
 pub const APPENDS_PER_TURN: Tunable = Tunable::new("appends", 1, 256);
 /// Checking and writing this many bytes takes as long as a further write.
 const BYTES_PER_APPEND: usize = 8 << 10;
+/// Checking a record takes as long as this many bytes.
+const BYTES_PER_RECORD: usize = 20;
 
 /// The cost of a batch, in appends of small batches.
 #[inline]
 pub(super) fn weight(part: &AppendPartition) -> usize {
-    1 + part.records.len() / BYTES_PER_APPEND
+    let count = part.records.first_chunk().map_or(0, |it| BatchHeader::read(it).record_count);
+    let bytes = part.records.len() + count.cast_unsigned() as usize * BYTES_PER_RECORD;
+    1 + bytes / BYTES_PER_APPEND
 }
 
 /// The home shards' memory budgets bound it: records stay charged until they are written.

@@ -29,7 +29,8 @@ use crate::logs::testing::*;
 use crate::logs::{ReplicaEvent, VALIDATIONS_MAX};
 use crate::replicas::FollowerLogs;
 
-const BOMB_BYTES: usize = 4 * WORK_PER_TURN;
+const WORK_PER_TURN: usize = ATTEMPT_SLICES * WORK_PER_SLICE;
+const BOMB_BYTES: usize = 16 * WORK_PER_SLICE;
 const BOMB_RECORDS: i32 = 128;
 /// Only the last record of a [`bomb`] has this timestamp.
 const LAST_TIMESTAMP: i64 = 1_000;
@@ -348,6 +349,60 @@ fn validations_share_a_fixed_budget_per_turn() {
     assert_eq!(results, expected);
     test.produce(0, 0, batch(b"small"));
     assert!(!test.replicas.appender().has_work());
+}
+
+#[test]
+fn beside_busy_arrivals_the_waiting_and_the_long_batches_alternate() {
+    let mut test = Fixture::new(MANY);
+    let work = |test: &Fixture| test.replicas.appender().suspended_work();
+    for turn in 0..3 {
+        let before = work(&test);
+        test.produce(2 * turn, 1, bomb(0));
+        test.produce(2 * turn + 1, 1, bomb(0));
+        test.turn();
+        // Those that find no place among the long validations lose their work.
+        assert!(work(&test) - before < 2 * WORK_PER_TURN + WORK_PER_SLICE / 2, "turn {turn}");
+        assert_eq!(work(&test) > before, turn < 2, "turn {turn}");
+    }
+    test.run();
+    assert_eq!(test.results(), (vec![(1, OK, 0); MANY as usize], 0));
+}
+
+#[test]
+fn batches_that_are_known_to_be_long_leave_the_attempts_to_others() {
+    let mut test = Fixture::with_bombs(MANY);
+    test.add("t", MANY);
+    test.finish_io();
+    for index in 0..VALIDATIONS_MAX as i32 {
+        test.produce(index, 1, bomb(BOMB_RECORDS));
+        test.turn();
+    }
+    (VALIDATIONS_MAX as i32..MANY).for_each(|index| test.produce(index, 1, bomb(BOMB_RECORDS)));
+    let mut short = BatchBuilder::new(Offset(0), Compression::Lz4);
+    short.append(&NewRecord { timestamp: 1_000, ..NewRecord::default() });
+    test.produce(MANY, 2, short.build().bytes().clone());
+    let appended = test.replicas.logs().iter().filter(|(_, log)| log.end_offset() == Offset(1));
+    assert_eq!(appended.count(), 1, "the short batch has found the budget unspent");
+    test.run();
+    let mut results = test.shard.appended();
+    results.retain(|it| it.0 == 1);
+    assert_eq!(results, vec![(1, OK, BOMB_RECORDS.into()); MANY as usize]);
+}
+
+#[test]
+fn a_request_of_very_many_records_takes_several_turns() {
+    let mut test = Fixture::new(2);
+    let mut records = BatchBuilder::new(Offset(0), Compression::None);
+    (0..90_000).for_each(|_| records.append(&NewRecord::default()));
+    let records = records.build().bytes().clone();
+    let mut request = append_request(0, records.clone());
+    request.partitions.extend(append_request(1, records).partitions);
+    test.request(1, Request::Append(request));
+    test.turn();
+    let written = test.replicas.logs().iter().filter(|(_, log)| log.end_offset() > Offset(0));
+    assert_eq!(written.count(), 1);
+    test.run();
+    assert_eq!(test.results(), (vec![(1, OK, 0)], 0));
 }
 
 #[test]
