@@ -336,6 +336,25 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
     assert_eq!(errors(&mut world, &request), [ErrorCode::UNKNOWN_TOPIC_ID; 2]);
 }
 
+#[test]
+fn an_unknown_topic_delays_only_a_response_without_records() {
+    let mut world = World::new(12, 2, FaultPlan::fault_free());
+    world.create_topic("t", 1);
+    append(&mut world, "t", 0, &["a"]);
+    for (offset, is_delayed) in [(0, false), (1, true)] {
+        let mut request = client::fetch_all("", &[(0, offset)], 0);
+        request.topics.push(request.topics[0].clone());
+        request.topics[0].topic_id = world.image().topic_id("t").expect("the topic exists");
+        request.topics[1].topic_id = base::Uuid([7; 16]);
+        let start = world.now();
+        let response = world.round_trip(16, &request);
+        let errors =
+            Vec::from_iter(response.responses.iter().map(|it| it.partitions[0].error_code));
+        assert!(errors.contains(&ErrorCode::UNKNOWN_TOPIC_ID), "{errors:?}");
+        assert_eq!(world.now() >= start + base::Duration::from_millis(25), is_delayed);
+    }
+}
+
 /// The code is that of Kafka 4.4.0.
 #[test]
 fn a_session_that_continues_in_a_version_without_diverging_epochs_gets_an_error() {

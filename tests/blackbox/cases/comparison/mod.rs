@@ -23,9 +23,9 @@ use self::results::{Harm, References};
 use self::scene::Scene;
 use self::stage::Stage;
 
-/// Scenes in which release 0.5.0 is worse than Kafka. They precede those of the seeds.
-const FIXED_SCENES: [&str; 4] =
-    ["cut 2 5s", "delay 3 6s, restart 2 1s +2s", "pause 2 5s", "delay 2 30s +15s"];
+/// Scenes in which Corelane has been worse than Kafka. They precede those of the seeds.
+const FIXED_SCENES: [&str; 5] =
+    ["cut 2 5s", "delay 3 6s, restart 2 1s +2s", "pause 2 5s", "delay 2 30s +15s", "delete 20s"];
 /// The default of `CORELANE_KAFKA_RUNS`.
 const KAFKA_RUNS_MAX: usize = 3;
 

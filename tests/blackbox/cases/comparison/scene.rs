@@ -10,6 +10,9 @@ pub(super) const CONTROLLER: i32 = 101;
 
 const SCENES_PER_SEED: u64 = 4;
 const SECONDS_MAX: u64 = 12;
+/// On either server, franz-go begins to report a deletion at a random time after 11 s. A scene that
+/// ended around then would have hundreds of errors or none.
+const DELETION_SECONDS_MAX: u64 = 10;
 
 /// `docs/contributing/campaigns.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +77,7 @@ impl Event {
         let seconds = match kind {
             // Each broker stays down for this long.
             Kind::RollingRestart => 1,
+            Kind::Delete => 1 + random.below(DELETION_SECONDS_MAX),
             _ => 1 + random.below(SECONDS_MAX),
         };
         Event { kind, node, length: Duration::from_secs(seconds), start }

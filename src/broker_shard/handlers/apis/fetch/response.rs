@@ -17,9 +17,8 @@ use crate::handlers::stages::stage_after;
 use crate::handlers::{dismissal, leader_hints};
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
-/// A consumer learns of a new leader epoch this late, so that the other brokers know of it too.
-/// franz-go asks one of them for metadata at once, and after an outdated answer not for 5 s.
-const FENCING_DELAY: Duration = Duration::from_millis(25);
+/// How late a consumer gets the errors for which [`is_delayed`] holds.
+const ERROR_DELAY: Duration = Duration::from_millis(25);
 
 /// A response without partitions, and with room to borrow this many.
 pub(super) fn start<'a>(
@@ -66,29 +65,48 @@ pub(super) fn send<T: Borrow<Fetched>>(
             count(exchange, topic, traffic);
         }
     }
-    if failures > 0 && results.is_direct(exchange.request().version) {
+    let is_delayed = failures > 0 && !is_replica && is_delayed(results);
+    if failures > 0 && !is_delayed && results.is_direct(exchange.request().version) {
         let codes = results.partitions.iter().map(|(_, it)| it.borrow().error);
         exchange.count_error_codes(&Vec::from_iter(codes.filter(|it| it.is_error())));
     }
     let successes = 1 + results.partitions.len() - failures;
-    if exchange.try_respond(successes, |header, it, parts| results.encode(header, it, parts)) {
+    if !is_delayed
+        && exchange.try_respond(successes, |header, it, parts| results.encode(header, it, parts))
+    {
         return;
     }
     let (mut response, gaps) = results.to_response();
-    let has_records = results.partitions.iter().any(|(_, it)| it.borrow().bytes > 0);
-    if dismissal::review_fetch(exchange, &mut response, has_records) {
+    if dismissal::review_fetch(exchange, &mut response, has_records(results)) {
         return exchange.close(None);
     }
     leader_hints::add_to_fetch(exchange, &mut response);
-    let mut errors = results.partitions.iter().map(|(_, it)| it.borrow().error);
     let respond = move |exchange: &mut Exchange<'_>| {
         exchange.respond_with_gaps::<FetchRequest>(&response, gaps)
     };
-    if !is_replica && errors.any(|it| it == ErrorCode::FENCED_LEADER_EPOCH) {
-        stage_after(exchange, FENCING_DELAY, respond);
+    if is_delayed {
+        stage_after(exchange, ERROR_DELAY, respond);
     } else {
         respond(exchange);
     }
+}
+
+/// Whether a quick response would harm the consumer.
+#[cold]
+fn is_delayed<T: Borrow<Fetched>>(results: &FetchResults<T>) -> bool {
+    let has_records = has_records(results);
+    results.partitions.iter().any(|(_, it)| match it.borrow().error {
+        // The other brokers must learn of the new leader epoch first. franz-go asks one of them for
+        // metadata at once, and after an outdated answer not for 5 s.
+        ErrorCode::FENCED_LEADER_EPOCH => true,
+        // franz-go reports these to the application, and fetches again without a pause.
+        ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::TOPIC_AUTHORIZATION_FAILED => !has_records,
+        _ => false,
+    })
+}
+
+fn has_records<T: Borrow<Fetched>>(results: &FetchResults<T>) -> bool {
+    results.partitions.iter().any(|(_, it)| it.borrow().bytes > 0)
 }
 
 /// [`send`] after another thread has encoded and freed the results, if the direct codec takes them.
