@@ -405,8 +405,8 @@ fn try_append(
     let mut validation = match started {
         Some(validation) => *validation,
         None => match Validation::start(log.config(), now, &part.records) {
-            Ok(validation) if budget.would_waste(|| validation.expected_work(partition)) => {
-                return Err(Box::new(validation));
+            Ok(it) if budget.would_waste(|| it.expected_work(partition.validation_cost())) => {
+                return Err(Box::new(it));
             }
             Ok(validation) => validation,
             Err(error) => return invalid(error),

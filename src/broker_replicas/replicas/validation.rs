@@ -10,7 +10,6 @@ use records::{
 };
 use shard_messages::{AppendErrorDetails, Appended};
 
-use super::partition::Partition;
 use crate::logs::{Budget, PartitionConfig};
 
 /// The bytes that are appended in the time of one unit of work.
@@ -108,9 +107,8 @@ impl Validation {
     }
 
     /// The work of checking the records, if they are like those of the partition's recent batches.
-    pub(super) fn expected_work(&self, partition: &Partition) -> usize {
-        let is_compressed = self.batch.header().is_compressed();
-        if is_compressed { partition.validation_cost().estimate(self.batch.size()) } else { 0 }
+    pub(super) fn expected_work(&self, recent: ValidationCost) -> usize {
+        if self.batch.header().is_compressed() { recent.estimate(self.batch.size()) } else { 0 }
     }
 
     /// What it has spent of its budgets.
