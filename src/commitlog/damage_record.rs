@@ -10,7 +10,6 @@ use base::{Offset, SortedSet};
 use io_api::{FileEffect, FileRef, IoErrorKind, IoResult};
 
 use crate::names;
-use crate::step::{LogEffects, LogStep};
 
 /// One finding, which is also the name of its marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,12 +81,12 @@ impl DamageRecord {
 
     /// Issues the next change that makes the markers equal to `findings`, if there is one. New
     /// markers are durable before any is removed, because one can replace another.
-    pub(crate) fn update(
+    pub(crate) fn update<T>(
         &mut self,
         findings: &SortedSet<Finding>,
         directory: &Path,
-        token: LogStep,
-        out: &mut LogEffects,
+        token: T,
+        out: &mut Vec<FileEffect<T>>,
     ) {
         if self.is_in_flight() || self.is_refused {
             return;

@@ -1,28 +1,25 @@
 //! The shared files of a log directory: the checkpoints and the clean shutdown marker. It also
-//! replays the journals, and renames and removes logs, before any log opens.
+//! replays the journals, and renames and removes logs, before any log opens (`loading.rs`).
 
-use std::collections::VecDeque;
-use std::path::PathBuf;
+mod loading;
+
+use std::path::{Path, PathBuf};
 
 use base::{Offset, SortedMap, TopicId, TopicPartition, Uuid};
 use bytes::Bytes;
-use io_api::{
-    DirectoryEntry, ExpectedRead, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind,
-    ListedSizes, Tunable, Tuning,
-};
+use io_api::{DirectoryEntry, FileEffect, FileOutcome, IoError, IoErrorKind, IoResult, Tuning};
 
 use crate::atomic_file::AtomicFile;
-use crate::checkpoint_format;
 use crate::deleted::{DeletionTime, Removals};
-use crate::journal::{Replay, ReplayStep, is_journal_name};
+use crate::journal::is_journal_name;
 use crate::names::{self, DirectoryName, parse_directory_name};
+use crate::procedure::{Files, Group, Procedure, removal, renaming};
 use crate::set_aside::SetAsideFile;
-use crate::summary::{self, LogSummary, SummaryStep, SummaryWriter};
+use crate::step::ignore_full_disk;
+use crate::{checkpoint_format, summary};
 
-/// The largest checkpoint that is read, in bytes.
-const TEXT_BYTES_MAX: u32 = 64 << 20;
-/// Reads of `partition.metadata` in flight at startup.
-const TOPIC_ID_READS_MAX: Tunable = Tunable::new("topic id reads", 1, 64);
+use loading::Preparation;
+
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// One of the checkpoints of a directory.
@@ -63,22 +60,12 @@ pub struct DirectoryStep(Step);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Open,
-    /// The read of the topic id of the log with this index, or the listing that confirms its
-    /// summary. Future replicas follow the logs.
-    TopicId(usize),
+    /// The effect of [`Directory::procedure`] with this tag.
+    Procedure(usize),
     Checkpoint(CheckpointKind),
-    CleanShutdown,
-    Summaries(SummaryStep),
     RemoveDeleted,
     /// The rename of the set-aside file with this key in [`Directory::deleting`].
     DeleteFile(usize),
-    Prepare,
-    Replay(ReplayStep),
-    /// The search for journals at a clean shutdown, or the removal of one.
-    DropJournals,
-    /// The read of the future replica marker of the log with this index.
-    FutureMarker(usize),
 }
 
 /// An event that a directory reports to its owner.
@@ -161,66 +148,29 @@ pub struct Renaming {
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
-    reading: Option<Reading>,
-    sizes: ListedSizes,
-    /// What the read of a checkpoint or of the clean shutdown marker must return.
-    expected: Option<ExpectedRead>,
     tuning: Tuning,
-    found: FoundDirectory,
+    /// The reading, the search for future replicas, the preparation or the closing.
+    procedure: Option<Procedure<DirectoryStep, IoResult<Finished>>>,
+    /// What the reading has left for [`Self::prepare`].
+    preparation: Preparation,
+    /// Whether an earlier process has left journals, and no preparation has finished since.
+    has_journals: bool,
     /// The set-aside files that are being renamed: the old path, the new name and its time.
     deleting: SortedMap<usize, (PathBuf, String, DeletionTime)>,
     removals: Removals,
-    /// Directories to remove once their names are durable.
-    pending_removal: Vec<PathBuf>,
-    preparation: Preparation,
-    /// The first part of the preparation, if an earlier process has left journals.
-    replay: Option<Replay>,
-    /// Whether a journal was written after the clean shutdown marker, which then proves nothing.
-    is_marker_stale: bool,
-    /// The changes of the preparation that have not succeeded yet. They run one at a time.
-    preparing: VecDeque<FileEffect<DirectoryStep>>,
-    future_search: FutureSearch,
     writing: SortedMap<CheckpointKind, AtomicFile>,
     /// The newest entries that arrived during a write of the checkpoint.
     next: SortedMap<CheckpointKind, String>,
-    closing: Option<Closing>,
     has_failed: bool,
 }
 
-/// The progress of [`Directory::prepare`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Preparation {
-    Idle,
-    Running,
-    AwaitingSpace,
-}
-
-/// The search for future replicas that already have the name of their log.
-#[derive(Debug, Default)]
-struct FutureSearch {
-    logs: Vec<TopicPartition>,
-    found: Vec<TopicPartition>,
-    /// The reads in flight.
-    left: usize,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
-    Listing,
-    Summaries,
-    TopicIds { started: usize, in_flight: usize },
-    CleanShutdown,
-    Checkpoint(CheckpointKind),
-}
-
-#[derive(Debug)]
-struct Closing {
-    broker_epoch: i64,
-    /// The effects of [`Step::DropJournals`] in flight.
-    dropping: usize,
-    marker: Option<AtomicFile>,
-    summaries: SummaryWriter,
-    is_over: bool,
+/// The result of a directory's procedure.
+enum Finished {
+    Read(Box<FoundDirectory>, Preparation),
+    FuturesFound(Vec<TopicPartition>),
+    /// With the directories that now durably have the names of deleted logs.
+    Prepared(Vec<PathBuf>),
+    Closed,
 }
 
 type Out = Vec<FileEffect<DirectoryStep>>;
@@ -228,36 +178,27 @@ type Out = Vec<FileEffect<DirectoryStep>>;
 impl Directory {
     /// Reads the directory at `path`, and changes nothing.
     pub fn open(path: PathBuf, tuning: Tuning, out: &mut Out) -> Self {
-        let directory = path.clone();
-        out.push(FileEffect::List { token: DirectoryStep(Step::Open), directory });
-        Self {
-            path,
-            reading: Some(Reading::Listing),
-            sizes: ListedSizes::default(),
-            expected: None,
-            tuning,
-            found: FoundDirectory::default(),
-            deleting: SortedMap::new(),
-            removals: Removals::default(),
-            pending_removal: Vec::new(),
-            preparation: Preparation::Idle,
-            replay: None,
-            is_marker_stale: false,
-            preparing: VecDeque::new(),
-            future_search: FutureSearch::default(),
-            writing: SortedMap::new(),
-            next: SortedMap::new(),
-            closing: None,
-            has_failed: false,
-        }
+        let mut directory = Self { tuning, has_failed: false, ..Self::offline(path) };
+        directory.start(out, |files, path| async move {
+            let (found, preparation) = loading::read(&files, &path, tuning).await?;
+            Ok(Finished::Read(Box::new(found), preparation))
+        });
+        directory
     }
 
     /// A failed directory, which issues no effects and reports no events.
     pub fn offline(path: PathBuf) -> Self {
         Self {
-            reading: None,
+            path,
+            tuning: Tuning::DEFAULT,
+            procedure: None,
+            preparation: Preparation::default(),
+            has_journals: false,
+            deleting: SortedMap::new(),
+            removals: Removals::default(),
+            writing: SortedMap::new(),
+            next: SortedMap::new(),
             has_failed: true,
-            ..Self::open(path, Tuning::DEFAULT, &mut Vec::new())
         }
     }
 
@@ -273,29 +214,12 @@ impl Directory {
             return;
         }
         let result = match step.0 {
-            Step::Open => self.on_read(outcome, out, events),
-            Step::TopicId(index) => self.on_topic_id(index, outcome, out),
+            Step::Procedure(tag) => self.on_procedure(tag, outcome, out, events),
             Step::Checkpoint(kind) => self.on_checkpoint(kind, outcome, out, events),
-            Step::CleanShutdown => self.on_marker(outcome, out, events),
-            Step::Summaries(step) => {
-                let closing = self.closing.as_mut().expect("the directory is being closed");
-                closing.summaries.on_file(step, &outcome);
-                return self.write_summaries(out, events);
-            }
             Step::RemoveDeleted => {
                 self.removals.on_done(outcome.done()).map(|next| submit_removal(next, out))
             }
             Step::DeleteFile(key) => self.on_file_deleted(key, outcome, out, events),
-            Step::Prepare => {
-                let result = outcome.done().map(|()| _ = self.preparing.pop_front());
-                self.on_prepared(result, out, events)
-            }
-            Step::Replay(step) => {
-                let result = self.replay.as_mut().expect("it is running").on_file(step, outcome);
-                self.on_prepared(result, out, events)
-            }
-            Step::DropJournals => self.on_drop_journals(outcome, out),
-            Step::FutureMarker(index) => self.on_future_marker(index, outcome, events),
         };
         if let Err(cause) = result {
             self.has_failed = true;
@@ -323,24 +247,20 @@ impl Directory {
     /// The logs' [summaries](crate::Log::summary) follow. All logs must be closed.
     pub fn close(&mut self, broker_epoch: i64, logs: Vec<(TopicPartition, Bytes)>, out: &mut Out) {
         assert!(
-            self.replay.is_none() || self.has_failed,
+            !self.has_journals || self.has_failed,
             "a clean shutdown marker would void the journals that await their replay"
         );
-        let (marker, summaries) = (None, SummaryWriter::new(logs));
-        self.closing =
-            Some(Closing { broker_epoch, dropping: 1, marker, summaries, is_over: false });
-        let (token, directory) = (DirectoryStep(Step::DropJournals), self.path.clone());
-        out.push(FileEffect::List { token, directory });
+        self.start(out, |files, path| async move {
+            shut_down(&files, &path, broker_epoch, &logs).await.map(|()| Finished::Closed)
+        });
     }
 
-    /// Checks the logs for the future replica marker. [`DirectoryEvent::FuturesFound`] follows.
+    /// Checks at least one log for the future replica marker. [`DirectoryEvent::FuturesFound`]
+    /// follows.
     pub fn find_futures(&mut self, logs: Vec<TopicPartition>, out: &mut Out) {
-        let left = logs.len();
-        for (index, log) in logs.iter().enumerate() {
-            let name = format!("{log}/{}", names::FUTURE_MARKER);
-            self.read_file(Step::FutureMarker(index), &name, out);
-        }
-        self.future_search = FutureSearch { logs, found: Vec::new(), left };
+        self.start(out, |files, path| async move {
+            loading::find_futures(&files, &path, &logs).await.map(Finished::FuturesFound)
+        });
     }
 
     /// Replays the journals, removes the clean shutdown marker and applies the renames, durably.
@@ -349,40 +269,34 @@ impl Directory {
         if self.has_failed {
             return;
         }
-        let (token, path) = (DirectoryStep(Step::Prepare), self.path.join(CLEAN_SHUTDOWN));
-        self.preparing.push_back(FileEffect::Remove { token, path, files: Vec::new() });
+        let (mut changes, mut deleted) = (Group::new(), Vec::new());
         for Renaming { from, to, message } in renames {
             let (from, path) = (self.path.join(from), self.path.join(&to));
             tracing::warn!(from = %from.display(), to = %path.display(), "{message}");
             if parse_directory_name(&to) == DirectoryName::Deleted {
-                self.pending_removal.push(path.clone());
+                deleted.push(path.clone());
             }
-            self.preparing.push_back(FileEffect::Rename {
-                token,
-                from,
-                to: path,
-                files: Vec::new(),
-            });
+            changes.push(renaming(from, path));
         }
-        // After the first append, no crash may restore the marker.
-        self.preparing.push_back(FileEffect::SyncDirectory { token, directory: self.path.clone() });
-        self.continue_preparation(out);
+        let (preparation, tuning) = (std::mem::take(&mut self.preparation), self.tuning);
+        self.start(out, |files, path| async move {
+            preparation.run(&files, &path, changes, tuning).await?;
+            Ok(Finished::Prepared(deleted))
+        });
     }
 
     /// Repeats the step of [`Self::prepare`] that a full disk has refused, if there is one.
     pub fn retry_preparation(&mut self, out: &mut Out) {
-        if self.preparation == Preparation::AwaitingSpace && !self.has_failed {
-            self.continue_preparation(out);
+        if let Some(procedure) = self.procedure.as_mut().filter(|it| it.waits_for_space())
+            && !self.has_failed
+        {
+            procedure.resume(out);
         }
     }
 
     /// Gives up a preparation that waits for space. No log may be opened afterwards.
     pub fn abandon_preparation(&mut self) {
-        if self.preparation == Preparation::AwaitingSpace {
-            self.preparation = Preparation::Idle;
-            self.preparing.clear();
-            self.pending_removal.clear();
-        }
+        self.procedure.take_if(|it| it.waits_for_space());
     }
 
     /// Removes [deleted](FoundDirectory::deleted) logs and files, gradually unless `is_urgent`.
@@ -410,220 +324,65 @@ impl Directory {
 
     /// Whether no write or rename is in flight or pending. A failed directory is idle.
     pub fn is_idle(&self) -> bool {
-        let closes = self.closing.as_ref().is_some_and(|closing| !closing.is_over);
-        let settled = self.writing.is_empty() && self.preparation == Preparation::Idle;
-        self.has_failed || (settled && !closes && self.deleting.is_empty())
+        self.has_failed
+            || (self.procedure.is_none() && self.writing.is_empty() && self.deleting.is_empty())
     }
 
-    fn on_read(
+    fn start<F: Future<Output = IoResult<Finished>> + Send + 'static>(
         &mut self,
+        out: &mut Out,
+        body: impl FnOnce(Files, PathBuf) -> F,
+    ) {
+        debug_assert!(self.procedure.is_none() || self.has_failed, "one procedure runs at a time");
+        let token = |tag| DirectoryStep(Step::Procedure(tag));
+        self.procedure = Some(Procedure::start(token, |files| body(files, self.path.clone()), out));
+    }
+
+    fn on_procedure(
+        &mut self,
+        tag: usize,
         outcome: FileOutcome,
         out: &mut Out,
         events: &mut Vec<DirectoryEvent>,
-    ) -> Result<(), IoError> {
-        let reading = self.reading.expect("the directory is being read");
-        let outcome = ExpectedRead::check(self.expected.take(), outcome);
-        let next = match reading {
-            Reading::Listing => {
-                let entries = outcome.listed()?;
-                let has = |name| entries.iter().any(|it| it.name == name && !it.is_directory);
-                let (has_summaries, is_clean) = (has(summary::FILE_NAME), has(CLEAN_SHUTDOWN));
-                self.on_listing(entries);
-                self.read_summaries(has_summaries, is_clean, out);
-                return Ok(());
-            }
-            Reading::Summaries => {
-                let summaries = outcome.read().ok().and_then(|it| summary::parse_file(&it));
-                self.found.summaries = summaries.unwrap_or_default();
-                self.read_topic_ids(0, 0, out);
-                return Ok(());
-            }
-            Reading::TopicIds { .. } => unreachable!("those reads have their own step"),
-            Reading::CleanShutdown => {
-                let text = found_text(outcome)?.filter(|_| !self.is_marker_stale);
-                self.found.clean_shutdown = text.is_some();
-                self.found.broker_epoch =
-                    text.as_deref().and_then(checkpoint_format::parse_clean_shutdown);
-                CheckpointKind::RecoveryPoint
-            }
-            Reading::Checkpoint(kind) => {
-                self.take_checkpoint(kind, &found_text(outcome)?.unwrap_or_default());
-                let behind = CheckpointKind::ALL.into_iter().find(|other| *other > kind);
-                let Some(next) = behind else {
-                    self.reading = None;
-                    events.push(DirectoryEvent::Opened(Box::new(std::mem::take(&mut self.found))));
-                    return Ok(());
-                };
-                next
-            }
-        };
-        self.reading = Some(Reading::Checkpoint(next));
-        self.read_listed(next.file_name(), out);
-        Ok(())
-    }
-
-    /// The preparation removes the file, which only takes space once the logs are open.
-    fn read_summaries(&mut self, exists: bool, is_clean: bool, out: &mut Out) {
-        let path = self.path.join(summary::FILE_NAME);
-        if exists && is_clean && self.replay.is_none() {
-            let (token, file) = (DirectoryStep(Step::Open), FileRef::new(path.clone()));
-            out.push(FileEffect::Read { token, file, position: 0, length: summary::BYTES_MAX });
-            self.reading = Some(Reading::Summaries);
-        } else {
-            self.read_topic_ids(0, 0, out);
-        }
-        let token = DirectoryStep(Step::Prepare);
-        self.preparing.extend(exists.then(|| FileEffect::Remove {
-            token,
-            path,
-            files: Vec::new(),
-        }));
-    }
-
-    fn on_topic_id(
-        &mut self,
-        index: usize,
-        outcome: FileOutcome,
-        out: &mut Out,
-    ) -> Result<(), IoError> {
-        let Some(Reading::TopicIds { started, in_flight }) = self.reading else {
-            unreachable!("the topic ids are being read");
-        };
-        let topic_id = if let FileOutcome::Listed(entries) = outcome {
-            let (log, summaries) = (&self.found.logs[index].0, &mut self.found.summaries);
-            let Some(it) = entries.ok().and_then(|it| LogSummary::parse(summaries.get(log)?, &it))
-            else {
-                summaries.remove(log);
-                self.read_topic_id(index, out);
-                return Ok(());
-            };
-            Some(it.topic_id)
-        } else {
-            found_text(outcome)?
-                .and_then(|it| checkpoint_format::parse_partition_metadata(&it).ok())
-        };
-        match index.checked_sub(self.found.logs.len()) {
-            None => self.found.logs[index].1 = topic_id,
-            Some(index) => self.found.futures[index].topic_id = topic_id,
-        }
-        self.read_topic_ids(started, in_flight - 1, out);
-        Ok(())
-    }
-
-    /// Starts further reads of topic ids, or the read that follows the last one.
-    fn read_topic_ids(&mut self, started: usize, in_flight: usize, out: &mut Out) {
-        let FoundDirectory { logs, futures, .. } = &self.found;
-        let reads_max = TOPIC_ID_READS_MAX.count(self.tuning);
-        let end = (logs.len() + futures.len()).min(started + reads_max - in_flight);
-        (started..end).for_each(|index| self.read_topic_id(index, out));
-        self.reading = Some(match in_flight + end - started {
-            0 => {
-                self.read_listed(CLEAN_SHUTDOWN, out);
-                Reading::CleanShutdown
-            }
-            in_flight => Reading::TopicIds { started: end, in_flight },
-        });
-    }
-
-    fn read_topic_id(&self, index: usize, out: &mut Out) {
-        let FoundDirectory { logs, futures, summaries, .. } = &self.found;
-        let name = match logs.get(index) {
-            Some((log, _)) if summaries.contains_key(log) => {
-                let token = DirectoryStep(Step::TopicId(index));
-                return out
-                    .push(FileEffect::List { token, directory: self.path.join(log.to_string()) });
-            }
-            Some((log, _)) => log.to_string(),
-            None => futures[index - logs.len()].name.clone(),
-        };
-        self.read_file(Step::TopicId(index), &format!("{name}/{}", names::PARTITION_METADATA), out);
-    }
-
-    fn read_listed(&mut self, name: &str, out: &mut Out) {
-        self.read_file(Step::Open, name, out);
-        self.expected = out.last().and_then(|read| self.sizes.observe(read));
-    }
-
-    fn read_file(&self, step: Step, name: &str, out: &mut Out) {
-        let (token, file) = (DirectoryStep(step), FileRef::new(self.path.join(name)));
-        out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
-    }
-
-    fn on_listing(&mut self, entries: Vec<DirectoryEntry>) {
-        self.sizes = ListedSizes::new(&self.path, &entries);
-        self.found.set_aside = entries.iter().filter_map(SetAsideFile::parse).collect();
-        self.found.deleted = entries.iter().filter_map(parse_deleted).collect();
-        let journals = self.journals_to_replay(&entries);
-        let mut logs = Vec::new();
-        for entry in entries.into_iter().filter(|entry| entry.is_directory) {
-            let name = parse_directory_name(&entry.name);
-            if !journals.is_empty()
-                && matches!(name, DirectoryName::Log(_) | DirectoryName::Future(_))
-            {
-                logs.push(self.path.join(&entry.name));
-            }
-            match name {
-                DirectoryName::Log(partition) => self.found.logs.push((partition, None)),
-                DirectoryName::Future(partition) => {
-                    let (name, topic_id) = (entry.name, None);
-                    self.found.futures.push(FoundFuture { partition, name, topic_id });
+    ) -> IoResult<()> {
+        let procedure = self.procedure.as_mut().expect("a procedure is running");
+        let Some(finished) = procedure.on_file(tag, outcome, out) else {
+            match procedure.error() {
+                Some(cause) if procedure.waits_for_space() => {
+                    tracing::warn!(%cause, "waiting for disk space to load the log directory");
+                    events.push(DirectoryEvent::PreparationRefused);
                 }
-                DirectoryName::Stray => {
-                    let path = self.path.join(&entry.name);
-                    tracing::warn!(directory = %path.display(), "ignoring stray log");
-                }
-                DirectoryName::Deleted | DirectoryName::Other => {}
+                Some(cause) => return Err(cause),
+                None => self.continue_closing(out),
             }
-        }
-        if !journals.is_empty() {
-            self.replay = Some(Replay::new(journals, self.sizes.clone(), logs, self.tuning));
-        }
-    }
-
-    /// A node removes its journals before it writes the clean shutdown marker, and the marker
-    /// before it writes a journal. Copies of different ages can bring the two together, and then
-    /// the newer one describes the logs.
-    fn journals_to_replay(&mut self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
-        let (journals, directory) = (self.journals(entries), self.path.display());
-        let newest_ms = entries.iter().filter(|it| is_journal(it)).map(|it| it.modified_ms).max();
-        let marker = entries.iter().find(|it| it.name == CLEAN_SHUTDOWN);
-        let Some((journal_ms, marker)) = newest_ms.zip(marker) else { return journals };
-        if journal_ms > marker.modified_ms {
-            tracing::warn!(%directory, "ignoring a clean shutdown marker older than the journal");
-            self.is_marker_stale = true;
-            return journals;
-        }
-        tracing::warn!(%directory, "ignoring a journal from before the clean shutdown");
-        let (token, directory) = (DirectoryStep(Step::Prepare), self.path.clone());
-        let remove = |path| FileEffect::Remove { token, path, files: Vec::new() };
-        self.preparing.extend(journals.into_iter().map(remove));
-        // No crash may leave the journals without the marker.
-        self.preparing.push_back(FileEffect::SyncDirectory { token, directory });
-        Vec::new()
-    }
-
-    fn journals(&self, entries: &[DirectoryEntry]) -> Vec<PathBuf> {
-        let journals = entries.iter().filter(|entry| is_journal(entry));
-        journals.map(|entry| self.path.join(&entry.name)).collect()
-    }
-
-    /// Closed logs have no markers, so a journal that stays only takes space.
-    fn on_drop_journals(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
-        let journals = match outcome {
-            FileOutcome::Listed(entries) => self.journals(&entries?),
-            FileOutcome::Done(Err(cause)) if cause.kind != IoErrorKind::NoSpace => {
-                return Err(cause);
-            }
-            _ => Vec::new(),
+            return Ok(());
         };
-        let closing = self.closing.as_mut().expect("the directory is being closed");
-        closing.dropping = closing.dropping + journals.len() - 1;
-        for path in journals {
-            let token = DirectoryStep(Step::DropJournals);
-            out.push(FileEffect::Remove { token, path, files: Vec::new() });
+        self.procedure = None;
+        match finished? {
+            Finished::Read(found, preparation) => {
+                self.has_journals = preparation.has_journals();
+                self.preparation = preparation;
+                events.push(DirectoryEvent::Opened(found));
+            }
+            Finished::FuturesFound(logs) => events.push(DirectoryEvent::FuturesFound(logs)),
+            Finished::Prepared(deleted) => {
+                self.has_journals = false;
+                submit_removal(self.removals.start(&self.path, deleted), out);
+            }
+            Finished::Closed => events.push(DirectoryEvent::Closed),
         }
-        self.write_marker_when_idle(out);
         Ok(())
+    }
+
+    /// Ends the pause of [`shut_down`] once no checkpoint is being written.
+    fn continue_closing(&mut self, out: &mut Out) {
+        if let Some(procedure) = &mut self.procedure
+            && procedure.is_paused()
+            && !procedure.waits_for_space()
+            && self.writing.is_empty()
+        {
+            procedure.resume(out);
+        }
     }
 
     fn on_file_deleted(
@@ -643,81 +402,6 @@ impl Directory {
             Err(cause) => return Err(cause),
         }
         Ok(())
-    }
-
-    fn on_prepared(
-        &mut self,
-        result: Result<(), IoError>,
-        out: &mut Out,
-        events: &mut Vec<DirectoryEvent>,
-    ) -> Result<(), IoError> {
-        match result {
-            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                tracing::warn!(%cause, "waiting for disk space to load the log directory");
-                self.preparation = Preparation::AwaitingSpace;
-                events.push(DirectoryEvent::PreparationRefused);
-            }
-            result => {
-                result?;
-                self.continue_preparation(out);
-            }
-        }
-        Ok(())
-    }
-
-    fn continue_preparation(&mut self, out: &mut Out) {
-        self.preparation = Preparation::Running;
-        if let Some(replay) = &mut self.replay {
-            if !replay.advance(|effect| out.push(effect.map(|it| DirectoryStep(Step::Replay(it)))))
-            {
-                return;
-            }
-            let (directory, segments) = (self.path.display(), replay.replayed_segments());
-            tracing::info!(%directory, segments, "replayed the journals");
-            self.replay = None;
-        }
-        if let Some(next) = self.preparing.front() {
-            out.push(next.clone());
-        } else {
-            self.preparation = Preparation::Idle;
-            submit_removal(self.removals.start(&self.path, self.pending_removal.drain(..)), out);
-        }
-    }
-
-    fn on_future_marker(
-        &mut self,
-        index: usize,
-        outcome: FileOutcome,
-        events: &mut Vec<DirectoryEvent>,
-    ) -> Result<(), IoError> {
-        let search = &mut self.future_search;
-        if found_text(outcome)?.is_some() {
-            search.found.push(search.logs[index].clone());
-        }
-        search.left -= 1;
-        if search.left == 0 {
-            events.push(DirectoryEvent::FuturesFound(std::mem::take(&mut search.found)));
-        }
-        Ok(())
-    }
-
-    fn take_checkpoint(&mut self, kind: CheckpointKind, text: &str) {
-        let entries = checkpoint_format::parse_offsets(text);
-        self.found.has_checkpoints |=
-            kind == CheckpointKind::RecoveryPoint && !text.is_empty() && entries.is_ok();
-        let entries = entries.unwrap_or_else(|bad| {
-            // As in Kafka, the logs are then fully recovered, or start at their first segments.
-            let file = self.path.join(kind.file_name());
-            tracing::warn!(file = %file.display(), error = %bad, "ignoring unreadable checkpoint");
-            Vec::new()
-        });
-        let map = match kind {
-            CheckpointKind::RecoveryPoint => &mut self.found.recovery_points,
-            CheckpointKind::LogStartOffset => &mut self.found.log_start_offsets,
-            CheckpointKind::Replication => &mut self.found.high_watermarks,
-            CheckpointKind::Cleaner => &mut self.found.first_dirty,
-        };
-        map.extend(entries);
     }
 
     fn on_checkpoint(
@@ -741,77 +425,45 @@ impl Directory {
         if let Some(text) = self.next.remove(&kind) {
             self.write_checkpoint(kind, text, out);
         }
-        self.write_marker_when_idle(out);
+        self.continue_closing(out);
         Ok(())
-    }
-
-    fn write_marker_when_idle(&mut self, out: &mut Out) {
-        let Some(closing) = &mut self.closing else { return };
-        if !self.writing.is_empty() || closing.dropping > 0 || closing.marker.is_some() {
-            return;
-        }
-        let path = self.path.join(CLEAN_SHUTDOWN);
-        let content = checkpoint_format::format_clean_shutdown(closing.broker_epoch);
-        let token = DirectoryStep(Step::CleanShutdown);
-        closing.marker = Some(AtomicFile::replace(path, content, token, out));
-    }
-
-    fn on_marker(
-        &mut self,
-        outcome: FileOutcome,
-        out: &mut Out,
-        events: &mut Vec<DirectoryEvent>,
-    ) -> Result<(), IoError> {
-        let closing = self.closing.as_mut().expect("the directory is being closed");
-        let marker = closing.marker.as_mut().expect("the marker is being written");
-        match marker.on_done(outcome.done(), DirectoryStep(Step::CleanShutdown), out) {
-            Ok(false) => return Ok(()),
-            Ok(true) => {}
-            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                tracing::warn!(%cause, "cannot write the clean shutdown marker: disk full");
-                closing.summaries = SummaryWriter::new(Vec::new());
-            }
-            Err(cause) => return Err(cause),
-        }
-        self.write_summaries(out, events);
-        Ok(())
-    }
-
-    fn write_summaries(&mut self, out: &mut Out, events: &mut Vec<DirectoryEvent>) {
-        let closing = self.closing.as_mut().expect("the directory is being closed");
-        let issue = |it: FileEffect<_>| out.push(it.map(|it| DirectoryStep(Step::Summaries(it))));
-        closing.is_over = closing.summaries.advance(&self.path, issue);
-        events.extend(closing.is_over.then_some(DirectoryEvent::Closed));
     }
 }
 
-fn is_journal(entry: &DirectoryEntry) -> bool {
-    !entry.is_directory && is_journal_name(&entry.name)
+/// Leaves the files of a clean shutdown.
+async fn shut_down(
+    files: &Files,
+    path: &Path,
+    broker_epoch: i64,
+    summaries: &[(TopicPartition, Bytes)],
+) -> IoResult<()> {
+    let entries = files.list(path).await?;
+    let removals = journals(&entries).map(|it| removal(path.join(&it.name))).collect();
+    // Closed logs have no markers, so a journal that stays only takes space.
+    files.all(removals, |outcome| ignore_full_disk(outcome.done())).await?;
+    // The marker must follow the checkpoints in flight.
+    files.pause().await;
+    let marker = checkpoint_format::format_clean_shutdown(broker_epoch);
+    match files.replace(path.join(CLEAN_SHUTDOWN), marker).await {
+        Ok(()) => summary::write_file(files, path, summaries).await,
+        Err(cause) if cause.kind == IoErrorKind::NoSpace => {
+            tracing::warn!(%cause, "cannot write the clean shutdown marker: disk full");
+        }
+        Err(cause) => return Err(cause),
+    }
+    Ok(())
 }
 
-/// A file counts only if its name has a time, because Kafka never gives a file this suffix.
-fn parse_deleted(entry: &DirectoryEntry) -> Option<(String, Option<DeletionTime>)> {
-    let time = names::parse_deletion_time(&entry.name);
-    let is_log = entry.is_directory && parse_directory_name(&entry.name) == DirectoryName::Deleted;
-    (is_log || time.is_some()).then(|| (entry.name.clone(), time))
+fn journals(entries: &[DirectoryEntry]) -> impl Iterator<Item = &DirectoryEntry> {
+    entries.iter().filter(|entry| !entry.is_directory && is_journal_name(&entry.name))
 }
 
 fn submit_removal(effect: Option<FileEffect<()>>, out: &mut Out) {
     out.extend(effect.map(|it| it.map(|()| DirectoryStep(Step::RemoveDeleted))));
 }
 
-/// The text that was read, or `None` for a missing file.
-fn found_text(outcome: FileOutcome) -> Result<Option<String>, IoError> {
-    match outcome.read() {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind == IoErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
     use std::sync::Arc;
 
     use base::{PartitionIndex, Uuid};
@@ -860,7 +512,7 @@ mod tests {
     #[test]
     fn each_of_many_logs_gets_its_own_topic_id() {
         let (mut disk, mut logs) = (Disk::default(), Vec::new());
-        for index in 100..100 + 3 * TOPIC_ID_READS_MAX.default_count() {
+        for index in 100..100 + 3 * loading::TOPIC_ID_READS_MAX.default_count() {
             let id = format!("{index}F9wv3TpWUT8nwaSgqyg");
             let path = format!("data/t{index}-0/partition.metadata");
             disk.files.insert(path.into(), format!("version: 0\ntopic_id: {id}").into_bytes());

@@ -111,13 +111,13 @@ impl IndexWriter {
 
 impl IndexWrite {
     /// Writes the first `entries`. With [`Ending::Keep`], some must be in memory.
-    pub(crate) fn start(
+    pub(crate) fn start<T: Copy>(
         (directory, base): (&Path, Offset),
         index: &SegmentIndex,
         entries: EntryCounts,
         ending: Ending,
-        token: LogStep,
-        out: &mut LogEffects,
+        token: T,
+        out: &mut Vec<FileEffect<T>>,
     ) -> Self {
         let before = out.len();
         for IndexPart { extension, position, content } in index.parts(entries) {

@@ -15,5 +15,5 @@ mod writer;
 
 pub use format::{JournalEntry, MarkerId, is_journal_name, journal_entries, parse_marker_name};
 pub(crate) use link::{JournalLink, LinkProgress};
-pub(crate) use replay::{Replay, ReplayStep};
+pub(crate) use replay::replay_journals;
 pub use writer::{Journal, JournalBlock, JournalStep};

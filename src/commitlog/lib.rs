@@ -33,6 +33,7 @@ mod journal;
 mod lifecycle;
 mod log;
 mod names;
+mod procedure;
 mod producers;
 mod reader;
 mod recovery;

@@ -210,7 +210,7 @@ impl Log {
             return;
         }
         let result = match step.0 {
-            Step::Recovery => self.on_recovery(now, outcome, out, events),
+            Step::Recovery(tag) => self.on_recovery(now, tag, outcome, out, events),
             Step::Write => self.on_written(outcome.done(), out, events),
             Step::CreateSegment => self.on_file_created(outcome.done(), out),
             Step::Allocate => {
@@ -248,7 +248,7 @@ impl Log {
                 .on_unlinked(self.segments.partition(), outcome.done())
                 .map_err(Failure::Io),
             Step::Truncate => self.on_truncation_step(now, outcome.done(), out, events),
-            Step::SetAside => self.on_set_aside(now, outcome, out, events),
+            Step::SetAside(tag) => self.on_set_aside(now, tag, outcome, out, events),
             Step::Rename => self.on_rename_step(now, outcome.done(), out, events),
             Step::DeleteLog => self.on_deletion_step(now, outcome.done(), out, events),
         };

@@ -4,8 +4,10 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
-use io_api::{Tunable, Tuning};
+use io_api::{FileRef, IoResult, Tunable, Tuning};
 use records::{BatchHeader, HEADER_BYTES, LEGACY_HEADER_BYTES, MAGIC};
+
+use crate::procedure::Files;
 
 /// The size of a read that validates CRCs.
 const CHECKING_READ_BYTES: Tunable = Tunable::new("checking read", 50, 1 << 20);
@@ -132,6 +134,26 @@ impl Scanner {
             return self.ends_batch(&mut take);
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Reads `file` to the end or to an invalid batch, and calls `take` like [`Scanner::feed`].
+    pub(crate) async fn read_all(
+        &mut self,
+        files: &Files,
+        file: &FileRef,
+        mut take: impl FnMut(&BatchHeader, Bytes),
+    ) -> IoResult<Result<(), Invalid>> {
+        while let Some((position, length)) = self.next_read() {
+            let bytes = files.read(file, position, length).await?;
+            let fed = self.feed(&bytes, |_, header, records| {
+                take(header, records);
+                ControlFlow::Continue(())
+            });
+            if let Err(invalid) = fed {
+                return Ok(Err(invalid));
+            }
+        }
+        Ok(Ok(()))
     }
 
     /// After the last read, checks that the file ends at a batch boundary.

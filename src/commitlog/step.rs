@@ -1,6 +1,7 @@
 //! The tokens of a log's file effects, and the events that it reports.
 
 use base::{Duration, LeaderEpoch, Offset, Token};
+use bytes::Bytes;
 use io_api::{FileEffect, IoError, IoErrorKind, IoResult};
 
 use crate::recovery_case::Cases;
@@ -24,10 +25,10 @@ impl LogStep {
     }
 }
 
-/// An offset in a step is the base offset of a segment.
+/// An offset in a step is the base offset of a segment, and a `usize` is a procedure's tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Recovery,
+    Recovery(usize),
     Write,
     CreateSegment,
     Allocate,
@@ -62,7 +63,7 @@ pub(crate) enum Step {
     SyncDeletion,
     Unlink,
     Truncate,
-    SetAside,
+    SetAside(usize),
     Rename,
     DeleteLog,
 }
@@ -70,6 +71,16 @@ pub(crate) enum Step {
 /// Treats a missing file as success, for an operation whose file may have been deleted.
 pub(crate) fn ignore_missing(result: IoResult<()>) -> IoResult<()> {
     result.or_else(|cause| if cause.kind == IoErrorKind::NotFound { Ok(()) } else { Err(cause) })
+}
+
+/// Treats a full disk as success, for an operation that may be left undone.
+pub(crate) fn ignore_full_disk(result: IoResult<()>) -> IoResult<()> {
+    result.or_else(|cause| if cause.kind == IoErrorKind::NoSpace { Ok(()) } else { Err(cause) })
+}
+
+/// The bytes that were read. A missing file is empty.
+pub(crate) fn empty_if_missing(read: IoResult<Bytes>) -> IoResult<Bytes> {
+    read.or_else(|cause| ignore_missing(Err(cause)).map(|()| Bytes::new()))
 }
 
 /// Identifies a lookup that takes more than one turn.

@@ -13,7 +13,7 @@ use base::wire::{DecodeError, Reader};
 use bytes::{BufMut, Bytes};
 use io_api::DirectoryEntry;
 
-pub(crate) use file::{BYTES_MAX, FILE_NAME, SummaryStep, SummaryWriter, parse_file};
+pub(crate) use file::{BYTES_MAX, FILE_NAME, parse_file, write_file};
 
 /// The next start reads a larger file itself.
 pub(crate) const END_BYTES_MAX: usize = 4 << 10;

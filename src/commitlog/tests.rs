@@ -995,7 +995,7 @@ fn deletion_waits_for_effects_in_flight() {
     let failed = io_api::FileOutcome::Listed(Err(harness::io_error(IoErrorKind::Other)));
     log.on_file(
         bench.now,
-        crate::step::LogStep(crate::step::Step::Recovery),
+        crate::step::LogStep(crate::step::Step::Recovery(0)),
         failed,
         &mut out,
         &mut bench.events,

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use base::{LeaderEpoch, Now, Offset};
 use bytes::Bytes;
-use io_api::{FileEffect, IoErrorKind, IoResult};
+use io_api::{FileEffect, IoResult};
 use records::NO_TIMESTAMP;
 
 use crate::epochs::Runs;
@@ -16,7 +16,7 @@ use crate::names;
 use crate::producers::{Producers, SNAPSHOT_BYTES_MAX, SnapshotReader};
 use crate::scan::Scanner;
 use crate::segments::Segments;
-use crate::step::{LogEffects, LogStep, Step};
+use crate::step::{LogEffects, LogStep, Step, empty_if_missing};
 
 /// The index of a segment, and the epochs of its batches unless a header is damaged.
 pub(crate) type Checked = (usize, Option<Runs>);
@@ -103,10 +103,7 @@ impl UploadLoader {
         let Some((index, _)) = segments.index_of(base).zip(segments.index_of(end)) else {
             return Ok(None);
         };
-        let bytes = match result {
-            Err(cause) if cause.kind == IoErrorKind::NotFound => Bytes::new(),
-            result => result?,
-        };
+        let bytes = empty_if_missing(result)?;
         match stage {
             Stage::Cancelled => {}
             Stage::Check(mut check) => {

@@ -75,6 +75,7 @@ impl Log {
     pub(super) fn on_recovery(
         &mut self,
         now: Now,
+        tag: usize,
         outcome: FileOutcome,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
@@ -84,7 +85,7 @@ impl Log {
             return Ok(());
         };
         let is_reload = recovery.is_reload();
-        match recovery.on_file(now, outcome, out)? {
+        match recovery.on_file(now, tag, outcome, out)? {
             Progress::Pending => {}
             Progress::NoSpace(cause) => {
                 events.extend(cause.map(|cause| LogEvent::NoSpace { cause }));

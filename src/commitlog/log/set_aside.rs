@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use base::{Now, Offset};
-use io_api::FileOutcome;
+use io_api::{FileOutcome, IoResult};
 
 use super::{Handled, Log};
 use crate::lifecycle::Operation;
+use crate::procedure::Procedure;
 use crate::set_aside::{Origin, SetAsideFiles, Transfer};
 use crate::step::{LogEffects, LogEvent, LogStep, Step};
 
@@ -15,7 +16,7 @@ pub(super) struct Committed {
     /// Until they are logged.
     offsets: Option<Range<Offset>>,
     files: SetAsideFiles,
-    transfer: Option<Transfer>,
+    transfer: Option<Procedure<LogStep, IoResult<()>>>,
 }
 
 impl Committed {
@@ -67,9 +68,10 @@ impl Log {
                 directory: self.segments.directory(),
                 partition: self.segments.partition(),
                 tuning: self.segments.tuning(),
-                token: LogStep(Step::SetAside),
             };
-            committed.transfer = Transfer::start(now, &committed.files, origin, piece, out);
+            let token = |tag| LogStep(Step::SetAside(tag));
+            committed.transfer = Transfer::reserve(now, &committed.files, origin, piece)
+                .map(|transfer| Procedure::start(token, |files| transfer.run(files), out));
             return committed.transfer.is_some();
         }
         false
@@ -78,14 +80,16 @@ impl Log {
     pub(super) fn on_set_aside(
         &mut self,
         now: Now,
+        tag: usize,
         outcome: FileOutcome,
         out: &mut LogEffects,
         events: &mut Vec<LogEvent>,
     ) -> Handled {
         if let Some(committed) = &mut self.committed
             && let Some(transfer) = &mut committed.transfer
-            && transfer.on_file(outcome, out)?
+            && let Some(result) = transfer.on_file(tag, outcome, out)
         {
+            result?;
             committed.transfer = None;
             self.advance_truncation(now, out, events);
         }

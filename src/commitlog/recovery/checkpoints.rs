@@ -4,14 +4,13 @@
 //! Restored or edited files may no longer be those that a checkpoint describes. It is used only if
 //! they are long enough, and the batches from its last index entry on end where it says.
 
-use std::ops::ControlFlow;
-
-use base::{LeaderEpoch, Now, Offset};
-use io_api::{FileEffect, FileOutcome, FileRef, IoResult};
+use base::{LeaderEpoch, Offset};
+use io_api::{FileOutcome, FileRef, IoResult};
 
 use super::walk::Walk;
-use super::{ABORTED_BYTES_MAX, Mode, Out, Progress, Recovery, STEP, Stage, found_bytes};
+use super::{ABORTED_BYTES_MAX, Attempt, Mode};
 use crate::damage_record::Finding;
+use crate::procedure::{Group, removal};
 use crate::producers::SNAPSHOT_BYTES_MAX;
 use crate::recovery_case::Case;
 use crate::scan::Scanner;
@@ -30,107 +29,42 @@ pub(super) struct FoundCheckpoints {
     chosen: Option<Box<SegmentCheckpoint>>,
 }
 
-#[derive(Debug)]
-pub(super) enum CheckpointStage {
-    Reading,
-    ReadingAborted(Box<SegmentCheckpoint>),
-    Verifying(Box<Verification>),
-    Removing { walk: Box<Walk>, outstanding: usize },
-    SyncingRemovals(Box<Walk>),
-}
-
-/// A scan of the last batches that a checkpoint covers.
-#[derive(Debug)]
-pub(super) struct Verification {
-    checkpoint: Box<SegmentCheckpoint>,
-    log: FileRef,
-    scanner: Scanner,
-    /// The offset after the last batch so far, and its leader epoch.
-    last: Option<(Offset, LeaderEpoch)>,
-}
-
 impl FoundCheckpoints {
     /// The batches or the index entries from `offset` on may change.
     pub(super) fn invalidate_above(&mut self, offset: Offset) {
         self.stale.extend(self.files.extract_if(.., |it| it.offset > offset));
         self.chosen.take_if(|it| it.name.offset > offset);
     }
-
-    pub(super) fn has_stale(&self) -> bool {
-        !self.stale.is_empty()
-    }
 }
 
-impl Recovery {
-    /// Loads the initial state from the newest checkpoint that saves a scan, or from a snapshot.
-    pub(super) fn load_checkpoint(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+impl Attempt<'_> {
+    /// Takes the producer state of the newest usable checkpoint that saves a scan, and moves the
+    /// start of the scan there. Returns false if there is none.
+    pub(super) async fn resume_from_segment_checkpoint(&mut self) -> IoResult<bool> {
         let scanned_from = match self.mode {
-            Mode::Open(found) if !found.clean_shutdown => Some(self.recovers_from),
-            Mode::Reload(_) => self.waiting.back().map(|files| files.base),
-            Mode::Open(_) | Mode::Create(_) => None,
+            Mode::Open if !self.found.clean_shutdown => Some(self.recovers_from),
+            Mode::Reload => self.waiting.back().map(|listed| listed.base),
+            Mode::Open | Mode::Create => None,
         };
-        let saves_scan = |it: &&CheckpointName| scanned_from.is_some_and(|from| it.offset > from);
-        let Some(name) = self.checkpoints.files.last().filter(saves_scan) else {
-            return self.load_first_snapshot(now, out);
-        };
-        let file = FileRef::new(name.path(&self.params.directory));
-        out.push(FileEffect::Read { token: STEP, file, position: 0, length: SNAPSHOT_BYTES_MAX });
-        self.checkpoint_in(CheckpointStage::Reading)
-    }
-
-    pub(super) fn on_checkpoint(
-        &mut self,
-        now: Now,
-        stage: CheckpointStage,
-        outcome: FileOutcome,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        match stage {
-            CheckpointStage::Reading => {
-                // The file is unreadable after its own sync has failed, and the log can do without.
-                let read = outcome.read().map_err(|cause| cause.to_string());
-                match read.and_then(|it| SegmentCheckpoint::parse(&it).map_err(|e| e.to_string())) {
-                    Ok(checkpoint) => self.on_parsed(now, Box::new(checkpoint), out),
-                    Err(cause) => self.reject(now, Case::CheckpointUnusable, &cause, out),
-                }
+        let saves_scan =
+            |it: &mut CheckpointName| scanned_from.is_some_and(|from| it.offset > from);
+        while let Some(name) = self.checkpoints.files.pop_if(saves_scan) {
+            let Some(mut checkpoint) = Box::pin(self.read_checkpoint(name)).await? else {
+                self.checkpoints.stale.push(name);
+                continue;
+            };
+            self.checkpoints.files.push(name);
+            self.rebuild.resume(name.offset, std::mem::take(&mut checkpoint.producers));
+            if !self.is_reload() {
+                let skipped = self.recovers_from..=checkpoint.segment;
+                let bases = self.waiting.iter().map(|it| it.base).filter(|it| skipped.contains(it));
+                self.findings.extend(bases.map(Finding::Unverified));
             }
-            CheckpointStage::ReadingAborted(mut it) => {
-                let stored = aborted::parse(&found_bytes(outcome)?, it.segment).unwrap_or_default();
-                if stored.len() != it.stored_aborted as usize {
-                    let cause = "the transaction index lacks entries";
-                    return self.reject(now, Case::CheckpointMismatch, cause, out);
-                }
-                it.aborted.splice(..0, stored);
-                self.begin_checking(now, it, out)
-            }
-            CheckpointStage::Verifying(mut it) => {
-                let Verification { scanner, last, .. } = &mut *it;
-                let is_valid = outcome.read().is_ok_and(|bytes| {
-                    let scanned = scanner.feed(&bytes, |_, header, _| {
-                        *last = Some((header.next_offset(), header.leader_epoch));
-                        ControlFlow::Continue(())
-                    });
-                    scanned.is_ok()
-                });
-                match is_valid {
-                    true => self.continue_checking(now, it, out),
-                    false => self.reject(now, Case::CheckpointMismatch, "a batch is invalid", out),
-                }
-            }
-            CheckpointStage::Removing { walk, outstanding } => {
-                outcome.done()?;
-                if let outstanding @ 1.. = outstanding - 1 {
-                    return self.checkpoint_in(CheckpointStage::Removing { walk, outstanding });
-                }
-                let directory = self.params.directory.clone();
-                out.push(FileEffect::SyncDirectory { token: STEP, directory });
-                self.checkpoint_in(CheckpointStage::SyncingRemovals(walk))
-            }
-            CheckpointStage::SyncingRemovals(walk) => {
-                outcome.done()?;
-                self.continue_walk(now, walk, out)
-            }
+            self.recovers_from = checkpoint.segment;
+            self.checkpoints.chosen = Some(checkpoint);
+            return Ok(true);
         }
+        Ok(false)
     }
 
     /// A walk that continues from the chosen checkpoint, if that is in this segment.
@@ -150,61 +84,76 @@ impl Recovery {
         Some(walk)
     }
 
-    /// Removes the stale checkpoints, and then continues the walk.
-    pub(super) fn remove_stale_before(
-        &mut self,
-        walk: Box<Walk>,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        let outstanding = self.remove_stale(out);
-        self.checkpoint_in(CheckpointStage::Removing { walk, outstanding })
+    /// Durably removes the checkpoints that were rejected, or that the next walk could make false.
+    pub(super) async fn remove_stale_checkpoints(&mut self) -> IoResult<()> {
+        let removals = self.take_stale();
+        if removals.is_empty() {
+            return Ok(());
+        }
+        self.files.all(removals, FileOutcome::done).await?;
+        self.files.sync_directory(&self.params.directory).await
     }
 
-    /// Removes the checkpoints outside the recovered log. Returns the number of effects.
-    pub(super) fn remove_checkpoints(&mut self, out: &mut Out) -> u32 {
+    /// Removes the checkpoints outside the recovered log. Returns whether there are any.
+    pub(super) fn remove_checkpoints_outside_log(&mut self, changes: &mut Group) -> bool {
         let (found, first) = (&mut self.checkpoints, self.segments[0].base);
         found.invalidate_above(self.last.end);
         found.stale.extend(found.files.extract_if(.., |it| it.offset <= first));
-        self.must_sync_directory |= found.has_stale();
-        u32::try_from(self.remove_stale(out)).expect("a directory has few files")
+        let is_any = !found.stale.is_empty();
+        changes.extend(self.take_stale());
+        is_any
     }
 
-    fn remove_stale(&mut self, out: &mut Out) -> usize {
-        let stale = std::mem::take(&mut self.checkpoints.stale);
-        for name in &stale {
-            let path = name.path(&self.params.directory);
-            out.push(FileEffect::Remove { token: STEP, path, files: Vec::new() });
-        }
-        stale.len()
+    fn take_stale(&mut self) -> Group {
+        self.checkpoints
+            .stale
+            .drain(..)
+            .map(|it| removal(it.path(&self.params.directory)))
+            .collect()
     }
 
-    fn on_parsed(
+    /// Reads a checkpoint, and compares it with the other files. `None` if it cannot be used.
+    async fn read_checkpoint(
         &mut self,
-        now: Now,
-        checkpoint: Box<SegmentCheckpoint>,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
+        name: CheckpointName,
+    ) -> IoResult<Option<Box<SegmentCheckpoint>>> {
+        use Case::{CheckpointMismatch, CheckpointUnusable};
+        let file = FileRef::new(name.path(&self.params.directory));
+        // The file is unreadable after its own sync has failed, and the log can do without.
+        let read = self.files.read(&file, 0, SNAPSHOT_BYTES_MAX).await.map_err(|it| it.to_string());
+        let parse = |it| SegmentCheckpoint::parse(&it).map(Box::new).map_err(|it| it.to_string());
+        let mut checkpoint = match read.and_then(parse) {
+            Ok(checkpoint) => checkpoint,
+            Err(cause) => return Ok(self.reject(name, CheckpointUnusable, &cause)),
+        };
+        let (case, cause) = if checkpoint.name != name || !self.has_files_of(&checkpoint) {
+            (CheckpointMismatch, "a file is short or missing")
+        } else if !self.has_epochs_below(&checkpoint) {
+            (CheckpointUnusable, "leader epochs are missing")
+        } else if !self.add_stored_aborted(&mut checkpoint).await? {
+            (CheckpointMismatch, "the transaction index lacks entries")
+        } else if let Err(cause) = self.compare_last_batches(&checkpoint).await {
+            (CheckpointMismatch, cause)
+        } else {
+            return Ok(Some(checkpoint));
+        };
+        Ok(self.reject(name, case, cause))
+    }
+
+    fn reject<T>(&mut self, name: CheckpointName, case: Case, cause: &str) -> Option<T> {
+        self.note(case, format_args!("ignoring the checkpoint at offset {}: {cause}", name.offset));
+        None
+    }
+
+    /// Whether the checkpoint's segment and its indexes are long enough.
+    fn has_files_of(&self, checkpoint: &SegmentCheckpoint) -> bool {
         let (name, stored) = (checkpoint.name, checkpoint.index.stored());
-        let matches = |files: &&SegmentFiles| {
-            self.checkpoints.files.last() == Some(&name)
-                && files.base == checkpoint.segment
-                && files.log_bytes >= u64::from(name.position)
-                && files.entries().offsets >= stored.offsets
-                && files.entries().times >= stored.times
-        };
-        let Some(files) = self.waiting.iter().rfind(|it| it.base < name.offset).filter(matches)
-        else {
-            return self.reject(now, Case::CheckpointMismatch, "a file is short or missing", out);
-        };
-        if !self.has_epochs_below(&checkpoint) {
-            return self.reject(now, Case::CheckpointUnusable, "leader epochs are missing", out);
-        }
-        if checkpoint.stored_aborted == 0 {
-            return self.begin_checking(now, checkpoint, out);
-        }
-        let length = checkpoint.stored_aborted.saturating_mul(aborted::ENTRY_BYTES as u32);
-        self.read(files, names::TRANSACTION_INDEX, length.min(ABORTED_BYTES_MAX), out);
-        self.checkpoint_in(CheckpointStage::ReadingAborted(checkpoint))
+        self.waiting.iter().rfind(|it| it.base < name.offset).is_some_and(|listed| {
+            listed.base == checkpoint.segment
+                && listed.log_bytes >= u64::from(name.position)
+                && listed.entries().offsets >= stored.offsets
+                && listed.entries().times >= stored.times
+        })
     }
 
     /// Whether a scan of the batches before the checkpoint would restore no leader epoch. After a
@@ -218,36 +167,38 @@ impl Recovery {
                 && (last < start || known == checkpoint.epoch))
     }
 
-    fn begin_checking(
-        &mut self,
-        now: Now,
-        checkpoint: Box<SegmentCheckpoint>,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        let from = checkpoint.index.offsets().last().map_or(0, |entry| entry.position);
-        let (to, tuning) = (checkpoint.name.position, self.params.config.tuning);
-        let scanner = Scanner::checking(from.into(), to.into(), tuning);
-        let path = names::segment_file(&self.params.directory, checkpoint.segment, names::LOG);
-        let log = FileRef::uncached(path);
-        self.continue_checking(
-            now,
-            Box::new(Verification { checkpoint, log, scanner, last: None }),
-            out,
-        )
+    /// Adds the aborted transactions that the checkpoint leaves to the `.txnindex`. Returns whether
+    /// that has them all.
+    async fn add_stored_aborted(&mut self, checkpoint: &mut SegmentCheckpoint) -> IoResult<bool> {
+        let (base, count) = (checkpoint.segment, checkpoint.stored_aborted);
+        if count == 0 {
+            return Ok(true);
+        }
+        let length = count.saturating_mul(aborted::ENTRY_BYTES as u32).min(ABORTED_BYTES_MAX);
+        let content = self.read(&self.file(base, names::TRANSACTION_INDEX), 0, length).await?;
+        let stored = aborted::parse(&content, base).unwrap_or_default();
+        let is_complete = stored.len() == count as usize;
+        checkpoint.aborted.splice(..0, stored);
+        Ok(is_complete)
     }
 
-    fn continue_checking(
+    /// Validates the batches from the checkpoint's last index entry on, which must end with its
+    /// offset and leader epoch.
+    async fn compare_last_batches(
         &mut self,
-        now: Now,
-        it: Box<Verification>,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        if let Some((position, length)) = it.scanner.next_read() {
-            out.push(FileEffect::Read { token: STEP, file: it.log.clone(), position, length });
-            return self.checkpoint_in(CheckpointStage::Verifying(it));
+        checkpoint: &SegmentCheckpoint,
+    ) -> Result<(), &'static str> {
+        let CheckpointName { offset, position } = checkpoint.name;
+        let from = checkpoint.index.offsets().last().map_or(0, |entry| entry.position);
+        let mut scanner =
+            Scanner::checking(from.into(), position.into(), self.params.config.tuning);
+        let (log, mut last) = (FileRef::uncached(self.path(checkpoint.segment, names::LOG)), None);
+        let scan = scanner.read_all(self.files, &log, |header, _| {
+            last = Some((header.next_offset(), header.leader_epoch));
+        });
+        if scan.await != Ok(Ok(())) {
+            return Err("a batch is invalid");
         }
-        let Verification { mut checkpoint, scanner, last, .. } = *it;
-        let offset = checkpoint.name.offset;
         // A log does not know the epochs of its deleted records.
         let is_deleted = offset <= self.found.log_start_offset;
         let is_same = |(end, epoch)| {
@@ -256,29 +207,8 @@ impl Recovery {
                     || is_deleted && checkpoint.epoch == LeaderEpoch::NONE)
         };
         if scanner.finish().is_err() || !last.is_some_and(is_same) {
-            return self.reject(now, Case::CheckpointMismatch, "the batches differ", out);
+            return Err("the batches differ");
         }
-        self.rebuild.resume(offset, std::mem::take(&mut checkpoint.producers));
-        if !self.is_reload() {
-            let skipped = self.recovers_from..=checkpoint.segment;
-            let bases = self.waiting.iter().map(|it| it.base).filter(|it| skipped.contains(it));
-            self.findings.extend(bases.map(Finding::Unverified));
-        }
-        self.recovers_from = checkpoint.segment;
-        self.checkpoints.chosen = Some(checkpoint);
-        self.next_segment(now, out)
-    }
-
-    /// Gives up the newest checkpoint, and tries the one before it.
-    fn reject(&mut self, now: Now, case: Case, cause: &str, out: &mut Out) -> IoResult<Progress> {
-        let name = self.checkpoints.files.pop().expect("a checkpoint is being loaded");
-        self.note(case, format_args!("ignoring the checkpoint at offset {}: {cause}", name.offset));
-        self.checkpoints.stale.push(name);
-        self.load_checkpoint(now, out)
-    }
-
-    fn checkpoint_in(&mut self, stage: CheckpointStage) -> IoResult<Progress> {
-        self.stage = Stage::Checkpoint(stage);
-        Ok(Progress::Pending)
+        Ok(())
     }
 }

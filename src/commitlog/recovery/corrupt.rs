@@ -10,12 +10,13 @@
 //! A kept segment has no `.index`, because a new one would describe only its intact part. Every
 //! start therefore finds the damage again, until the repair has replaced the files.
 
-use io_api::FileEffect;
+use io_api::IoResult;
 
 use super::walk::Walk;
-use super::{Out, Progress, Recovery, STEP, Stage};
+use super::{Attempt, Replication, done_or_missing};
 use crate::damage_record::Finding;
 use crate::names;
+use crate::procedure::removal;
 use crate::recovery_case::Case;
 use crate::segment::SegmentFiles;
 
@@ -26,7 +27,7 @@ pub(super) enum Remedy {
     Repair,
 }
 
-impl Recovery {
+impl Attempt<'_> {
     pub(super) fn choose_remedy(&self, walk: &Walk) -> Remedy {
         let next = self.waiting.front().map(|next| next.base);
         let Some(next) = next.filter(|next| self.is_durable_below(*next)) else {
@@ -40,17 +41,18 @@ impl Recovery {
         let has_transactions = self.rebuild.has_transactions()
             || walk.files.has_aborted
             || self.waiting.iter().any(|it| it.has_aborted);
-        if self.is_sole_replica {
+        let Replication { is_sole_replica, is_replicated, .. } = self.replication();
+        if is_sole_replica {
             Remedy::EndSegment
-        } else if self.params.config.is_replicated && (is_described || !has_transactions) {
+        } else if is_replicated && (is_described || !has_transactions) {
             Remedy::Repair
         } else {
             Remedy::EndLog
         }
     }
 
-    /// Has the segment loaded like an intact one.
-    pub(super) fn keep_corrupt(&mut self, walk: Walk, out: &mut Out) -> Progress {
+    /// Returns the segment to the waiting ones, to be loaded like an intact one.
+    pub(super) async fn keep_for_repair(&mut self, walk: &Walk) -> IoResult<()> {
         let (base, from) = (walk.files.base, walk.end);
         let next = self.waiting.front().expect("a sealed segment has a successor").base;
         self.note(Case::CorruptSealed, format_args!("keeping segment {base} for its repair"));
@@ -58,12 +60,10 @@ impl Recovery {
         self.recovered.retain(|it| *it != base);
         self.recovers_from = self.recovers_from.max(next);
         self.waiting.push_front(SegmentFiles { index_bytes: Some(0), ..walk.files });
-        if walk.follows {
-            self.rebuild.skip_to(next);
+        done_or_missing(self.files.one(removal(self.path(base, names::INDEX))).await)?;
+        if walk.follows && self.rebuild.skip_to(next) {
+            self.cross_boundary(next).await?;
         }
-        let path = names::segment_file(&self.params.directory, base, names::INDEX);
-        out.push(FileEffect::Remove { token: STEP, path, files: Vec::new() });
-        self.stage = Stage::FinishingSegment { outstanding: 1 };
-        Progress::Pending
+        Ok(())
     }
 }

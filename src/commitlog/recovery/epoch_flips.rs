@@ -3,10 +3,10 @@
 
 use base::{LeaderEpoch, Offset};
 use bytes::Bytes;
-use io_api::{FileEffect, FileRef};
+use io_api::IoResult;
 use records::BatchHeader;
 
-use super::{Out, Recovery, STEP, Stage};
+use super::Attempt;
 use crate::epochs::Epochs;
 use crate::names;
 
@@ -66,19 +66,17 @@ impl EpochFlips {
     }
 }
 
-impl Recovery {
-    /// Returns whether it has started a correction, after which the recovery starts again.
-    pub(super) fn correct_epoch(&mut self, out: &mut Out) -> bool {
+impl Attempt<'_> {
+    /// Returns whether it has corrected a batch, after which the recovery must start over.
+    pub(super) async fn correct_flipped_epoch(&mut self) -> IoResult<bool> {
         let Some((Suspect { segment, position, epoch, .. }, real)) = self.flips.found.take() else {
-            return false;
+            return Ok(false);
         };
         let partition = &self.params.partition;
         tracing::error!(%partition, %segment, position, epoch, real, "correcting a leader epoch");
-        let file = FileRef::new(names::segment_file(&self.params.directory, segment, names::LOG));
-        let parts = vec![Bytes::copy_from_slice(&real.to_be_bytes())];
-        let position = position + EPOCH_POSITION;
-        out.push(FileEffect::Write { token: STEP, file: file.clone(), position, parts });
-        self.stage = Stage::CorrectingEpoch { unsynced: Some(file) };
-        true
+        let (log, field) = (self.file(segment, names::LOG), real.to_be_bytes());
+        self.files.write(&log, position + EPOCH_POSITION, Bytes::copy_from_slice(&field)).await?;
+        self.files.sync(&log).await?;
+        Ok(true)
     }
 }

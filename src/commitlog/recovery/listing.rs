@@ -2,23 +2,47 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Now, Offset, Uuid};
+use base::{Offset, Uuid};
 use bytes::Bytes;
-use io_api::{DirectoryEntry, FileEffect, IoResult};
+use io_api::{DirectoryEntry, FileRef, IoResult, ListedSizes};
 
-use super::{Mode, Out, Progress, Recovery, STEP, Stage};
-use crate::atomic_file::AtomicFile;
+use super::swap::Swap;
+use super::{Attempt, Mode, Stop, done_or_missing};
 use crate::checkpoint_format;
 use crate::damage_record::Finding;
 use crate::epochs::Epochs;
 use crate::names;
+use crate::procedure::{removal, renaming};
 use crate::recovery_case::Case;
 use crate::segment::SegmentFiles;
 use crate::segment_checkpoint::CheckpointName;
+use crate::summary::LogSummary;
 
-impl Recovery {
-    /// Finds the segments and leftovers. Returns an error message if the log cannot be opened.
-    pub(super) fn classify_files(&mut self, entries: &[DirectoryEntry]) -> Option<String> {
+/// The largest checkpoint or metadata file that is read, in bytes.
+const TEXT_BYTES_MAX: u32 = 4 << 20;
+
+impl Attempt<'_> {
+    /// Completes or rolls back a swap of the cleaner. Returns the listing after that.
+    pub(super) async fn resolve_interrupted_compaction(
+        &mut self,
+        mut listing: Vec<DirectoryEntry>,
+    ) -> Result<Vec<DirectoryEntry>, Stop> {
+        let directory = &self.params.directory;
+        // A second listing follows changes of the files, so only the first one can use the summary.
+        let mut stored = self.inputs.with(|it| it.summary.take());
+        loop {
+            self.files.expect_sizes(ListedSizes::new(directory, &listing));
+            let stored = stored.take().filter(|_| self.found.clean_shutdown);
+            self.summary = stored.and_then(|stored| LogSummary::parse(&stored, &listing));
+            let Some(swap) = Swap::found(directory, &listing) else { return Ok(listing) };
+            self.note(Case::CompactionInterrupted, format_args!("{swap}"));
+            Box::pin(swap.resolve(self.files, self.params.config.tuning)).await?;
+            listing = self.files.list(directory).await?;
+        }
+    }
+
+    /// Finds the segments, snapshots, checkpoints, damage markers and leftovers.
+    pub(super) fn classify_files(&mut self, entries: Vec<DirectoryEntry>) -> Result<(), Stop> {
         let mut segments = BTreeMap::new();
         let (mut leftovers, mut orphans, mut timed) = (Vec::new(), Vec::new(), BTreeSet::new());
         for entry in entries.iter().filter(|entry| !entry.is_directory) {
@@ -43,7 +67,7 @@ impl Recovery {
                 leftovers.push(entry.name.clone());
             }
         }
-        for entry in entries {
+        for entry in &entries {
             let Some((base, extension)) = names::parse_segment_file(&entry.name) else { continue };
             let segment = segments.get_mut(&base);
             match (extension, segment) {
@@ -58,7 +82,7 @@ impl Recovery {
                 }
                 (names::INDEX | names::TIME_INDEX | names::TRANSACTION_INDEX, None) => {
                     orphans.push(entry.name.clone());
-                    self.orphans.insert(base);
+                    self.learned.orphans.insert(base);
                 }
                 _ => {}
             }
@@ -78,28 +102,26 @@ impl Recovery {
             leftovers.append(&mut orphans);
             self.leftovers = leftovers;
         }
-        let too_long = segments.values().find(|files| files.log_bytes > i32::MAX as u64);
-        if let Some(files) = too_long {
-            let name = names::segment_file(&self.params.directory, files.base, names::LOG);
-            return Some(format!("{} exceeds the segment size limit", name.display()));
-        }
         self.segments.reserve_exact(segments.len());
         self.waiting = segments.into_values().collect();
-        None
+        self.reject_oversized_segments()
     }
 
-    pub(super) fn read_epochs(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+    fn reject_oversized_segments(&self) -> Result<(), Stop> {
+        let too_long = self.waiting.iter().find(|files| files.log_bytes > i32::MAX as u64);
+        let Some(name) = too_long.map(|files| self.path(files.base, names::LOG)) else {
+            return Ok(());
+        };
+        Err(Stop::Unreadable(format!("{} exceeds the segment size limit", name.display())))
+    }
+
+    pub(super) async fn read_leader_epochs(&mut self) -> IoResult<()> {
         if !self.has_epochs {
-            return self.read_metadata(now, out);
+            return Ok(());
         }
-        self.read_file(self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT), out);
-        self.stage = Stage::ReadingEpochs;
-        Ok(Progress::Pending)
-    }
-
-    pub(super) fn on_epochs(&mut self, text: &str) {
+        let text = self.read_text(names::LEADER_EPOCH_CHECKPOINT).await?;
         self.epochs_text = Bytes::copy_from_slice(text.as_bytes());
-        match checkpoint_format::parse_epochs(text) {
+        match checkpoint_format::parse_epochs(&text) {
             Ok(entries) => self.epochs = Epochs::from_entries(entries),
             Err(bad) => {
                 // Recovered segments restore their epochs. Older epochs matter only to lagging
@@ -108,45 +130,55 @@ impl Recovery {
                 self.epochs_changed = true;
             }
         }
+        Ok(())
     }
 
-    pub(super) fn read_metadata(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
-        if self.has_metadata && self.found.topic_id == Some(self.params.topic_id) {
-            return self.begin_producers(now, out);
-        } else if self.has_metadata {
-            self.read_file(self.params.directory.join(names::PARTITION_METADATA), out);
-            self.stage = Stage::ReadingMetadata;
-        } else if self.params.renames_strays
-            && matches!(self.mode, Mode::Create(_))
-            && !self.waiting.is_empty()
-        {
-            // A new log has no segments, and without metadata the topic of these is unknown.
-            self.rename_stray(self.params.topic_id, out);
-        } else {
-            if !matches!(self.mode, Mode::Create(_)) {
-                self.note(Case::MetadataMissing, format_args!("recreating partition.metadata"));
-            }
-            self.write_metadata(out);
+    /// Ensures that `partition.metadata` names the log's topic.
+    pub(super) async fn check_topic_id(&mut self) -> Result<(), Stop> {
+        let topic_id = self.params.topic_id;
+        if self.has_metadata && self.found.topic_id == Some(topic_id) {
+            return Ok(());
         }
-        Ok(Progress::Pending)
+        let path = self.params.directory.join(names::PARTITION_METADATA);
+        if self.has_metadata {
+            let text = self.read_text(names::PARTITION_METADATA).await?;
+            return match checkpoint_format::parse_partition_metadata(&text) {
+                Ok(id) if id == topic_id => Ok(()),
+                Ok(id) => self.rename_stray(id).await,
+                Err(bad) => {
+                    Err(Stop::Unreadable(format!("{} cannot be read: {bad}", path.display())))
+                }
+            };
+        }
+        if self.mode != Mode::Create {
+            self.note(Case::MetadataMissing, format_args!("recreating partition.metadata"));
+        } else if self.params.renames_strays && !self.waiting.is_empty() {
+            // A new log has no segments, and without metadata the topic of these is unknown.
+            return self.rename_stray(topic_id).await;
+        }
+        Ok(self.files.replace(path, checkpoint_format::format_partition_metadata(topic_id)).await?)
     }
 
     /// Renames the directory of an earlier topic of the same name, whose deletion was interrupted.
     /// As in Kafka's `LogManager`, a stray log is kept until an operator removes it.
-    pub(super) fn rename_stray(&mut self, unique: Uuid, out: &mut Out) {
-        let from = self.params.directory.clone();
-        let to = from.with_file_name(names::stray_directory_name(&self.params.partition, unique));
-        let partition = &self.params.partition;
+    async fn rename_stray(&mut self, unique: Uuid) -> Result<(), Stop> {
+        let (from, partition) = (self.params.directory.clone(), &self.params.partition);
+        let to = from.with_file_name(names::stray_directory_name(partition, unique));
         let directory = to.display();
         tracing::warn!(%partition, topic_id = %unique, %directory, "renaming stray log");
-        out.push(FileEffect::Rename { token: STEP, from, to, files: Vec::new() });
-        self.stage = Stage::RenamingStray;
+        self.files.one(renaming(from, to)).await.done()?;
+        Err(Stop::Stray)
     }
 
-    fn write_metadata(&mut self, out: &mut Out) {
-        let path = self.params.directory.join(names::PARTITION_METADATA);
-        let content = checkpoint_format::format_partition_metadata(self.params.topic_id);
-        self.stage = Stage::WritingMetadata(AtomicFile::replace(path, content, STEP, out));
+    pub(super) async fn remove_leftovers(&mut self) -> IoResult<()> {
+        let names = std::mem::take(&mut self.leftovers).into_iter();
+        let removals = names.map(|name| removal(self.params.directory.join(name))).collect();
+        self.files.all(removals, done_or_missing).await
+    }
+
+    async fn read_text(&mut self, name: &str) -> IoResult<String> {
+        let file = FileRef::new(self.params.directory.join(name));
+        Ok(String::from_utf8_lossy(&self.read(&file, 0, TEXT_BYTES_MAX).await?).into_owned())
     }
 }
 

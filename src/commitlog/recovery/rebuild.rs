@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Now, Offset};
+use base::Offset;
 use bytes::Bytes;
 use records::BatchHeader;
 
@@ -25,10 +25,8 @@ pub(super) struct Rebuild {
     pub(super) found: BTreeSet<Offset>,
     /// Snapshots that are unreadable, or too old for the log start offset.
     bad: Vec<Offset>,
-    /// The base offset that the recovery of a segment has just brought the state to.
-    pub(super) reached: Option<Offset>,
     /// The state whose open transactions are being verified.
-    unverified: Option<Producers>,
+    unverified: Option<Box<Producers>>,
     /// A clean shutdown left no snapshot, so no batch is replayed.
     is_skipped: bool,
     /// The offset at which the state was last empty, unless a snapshot has replaced it since.
@@ -55,12 +53,14 @@ impl Rebuild {
 
     /// Continues at the segment at `base`, although batches before it are unreadable. An outdated
     /// sequence would have its producer refused, so only a snapshot there carries any state over.
-    pub(super) fn skip_to(&mut self, base: Offset) {
-        if self.end <= base {
+    /// Returns false if the state is already beyond `base`.
+    pub(super) fn skip_to(&mut self, base: Offset) -> bool {
+        let is_behind = self.end <= base;
+        if is_behind {
             self.has_seen_transactions = self.has_transactions();
             self.restart(base);
-            self.reached = Some(base);
         }
+        is_behind
     }
 
     /// Whether any producer of the log is known to use transactions.
@@ -82,17 +82,6 @@ impl Rebuild {
 
     /// Replaces the state with the snapshot at `offset`, if that is valid.
     pub(super) fn load(
-        &mut self,
-        now: Now,
-        expiration_ms: i64,
-        offset: Offset,
-        bytes: &Bytes,
-    ) -> Result<(), BadSnapshot> {
-        self.on_loaded(offset, Producers::from_snapshot(offset, bytes, now.wall_ms, expiration_ms))
-    }
-
-    /// The same for a snapshot that the caller has parsed.
-    pub(super) fn on_loaded(
         &mut self,
         offset: Offset,
         loaded: Result<Producers, BadSnapshot>,
@@ -152,17 +141,15 @@ impl Rebuild {
 
     /// Saves the state, for a replay of the whole log from `start` without snapshots.
     pub(super) fn begin_verification(&mut self, start: Offset) {
-        self.unverified = Some(std::mem::take(&mut self.producers));
+        self.unverified = Some(Box::new(std::mem::take(&mut self.producers)));
         self.restart(start);
     }
 
-    /// Restores the state, without the transactions that the replay did not find open. Returns
-    /// whether a verification was in progress.
-    pub(super) fn end_verification(&mut self) -> bool {
-        let Some(mut state) = self.unverified.take() else { return false };
+    /// Restores the state, without the transactions that the replay did not find open.
+    pub(super) fn end_verification(&mut self) {
+        let mut state = self.unverified.take().expect("a verification is in progress");
         state.close_transactions_absent_from(&self.producers);
-        self.producers = state;
-        true
+        self.producers = *state;
     }
 
     /// Records that the segment at `base` is recovered, in a log that starts at `start`.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::tests::harness::{Bench, DIRECTORY, Disk, clean, kafka_log};
+use crate::tests::harness::{Bench, DIRECTORY, Disk, clean, kafka_log, params};
 use crate::{LogConfig, LogEvent};
 
 const END: i64 = 134;
@@ -316,6 +316,25 @@ fn records_behind_a_gap_are_kept() {
     // The next start ignores the file too.
     let bench = Bench::open(left, LogConfig::default(), clean());
     assert_eq!(opened(&bench), (vec![], Offset(0), Offset(127)));
+}
+
+#[test]
+fn a_recovery_that_waits_for_its_first_effect_takes_little_memory() {
+    let recovery = Recovery::open(params(LogConfig::default()), killed(), &mut Vec::new());
+    assert!(recovery.queued_bytes() <= 1_280, "{} bytes", recovery.queued_bytes());
+}
+
+#[test]
+fn a_full_disk_is_reported_once_and_the_retry_starts_from_the_listing() {
+    let mut disk = kafka_log("producers-0");
+    disk.failing = Some(("truncate", io_api::IoErrorKind::NoSpace));
+    let mut bench = Bench::open(disk, LogConfig::default(), killed());
+    assert!(matches!(bench.events[..], [LogEvent::NoSpace { .. }]), "{:?}", bench.events);
+    assert!(bench.log.waits_for_space());
+    (bench.disk.failing, bench.events) = (None, Vec::new());
+    bench.run_timer();
+    assert_eq!(opened(&bench), (vec![Case::Unflushed, Case::EndUnflushed], Offset(0), Offset(END)));
+    assert_eq!(bench.disk.count("list"), 2);
 }
 
 #[test]

@@ -9,10 +9,14 @@ use records::MAGIC;
 use super::epoch_flips::EpochFlips;
 use super::misplaced::Jump;
 use super::rebuild::Rebuild;
+use super::rewrite::read_from_disk;
+use super::{Attempt, Stop};
 use crate::batch_positions::{BatchPosition, BatchPositions};
 use crate::config::LogConfig;
 use crate::epochs::Epochs;
 use crate::index::{self, SegmentIndex};
+use crate::index_writer::Ending;
+use crate::names;
 use crate::scan::{Invalid, Scanner};
 use crate::segment::SegmentFiles;
 
@@ -23,36 +27,113 @@ pub(super) struct Walk {
     /// The same file, if its batches are validated. The page cache can hold the pages of a failed
     /// sync, which the next checkpoint would declare durable.
     pub(super) uncached: Option<FileRef>,
-    /// The position and length of the last read whose bytes were written again.
-    pub(super) rewritten: Option<(u64, u32)>,
-    /// The segment that was last offered to be set aside.
-    pub(super) offered: Option<Offset>,
-    /// Whether the later segments stay although this one ends at an invalid batch.
-    pub(super) keeps_later: bool,
     /// Set if the last valid batch follows a gap.
-    pub(super) jump: Option<Jump>,
+    jump: Option<Jump>,
     /// The position of a batch that an earlier walk has found to be misplaced.
-    pub(super) misplaced: Option<u64>,
+    misplaced: Option<u64>,
     /// The offset of the index entry at which the walk has started, until a batch ends there.
     /// Nothing else confirms the offset of the first batch.
-    pub(super) indexed: Option<Offset>,
+    indexed: Option<Offset>,
     pub(super) scanner: Scanner,
+    /// Whether it validates every batch. Otherwise it reads only their headers.
     pub(super) recovers: bool,
     pub(super) index: SegmentIndex,
-    /// Whether a full disk has refused entries of `index`, so that the rest stays in memory.
-    pub(super) is_index_refused: bool,
     pub(super) positions: BatchPositions,
     pub(super) first_timestamp: Option<i64>,
+    /// The offset and the position after the last valid batch.
     pub(super) end: Offset,
     pub(super) valid_bytes: u64,
+    /// What is wrong with the bytes from there on.
     pub(super) invalid: Option<Invalid>,
     /// Whether the producer state covers the batches so far.
     pub(super) follows: bool,
 }
 
+impl Attempt<'_> {
+    /// A walk that continues `index` from the position of `scanner`.
+    pub(super) fn walk(
+        &self,
+        files: SegmentFiles,
+        scanner: Scanner,
+        index: SegmentIndex,
+        recovers: bool,
+    ) -> Box<Walk> {
+        let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
+        let path = self.path(files.base, names::LOG);
+        let entry = index.offsets().last();
+        let entry = entry.filter(|it| u64::from(it.position) == scanner.position());
+        Box::new(Walk {
+            indexed: entry.map(|it| files.base.plus(it.relative_offset.into())),
+            uncached: recovers.then(|| FileRef::uncached(&path)),
+            log: FileRef::new(path),
+            end: files.base,
+            jump: None,
+            misplaced: self.learned.misplaced.filter(|it| it.0 == files.base).map(|it| it.1),
+            valid_bytes: scanner.position(),
+            files,
+            scanner,
+            recovers,
+            index,
+            positions: BatchPositions::default(),
+            first_timestamp: None,
+            invalid: None,
+            follows,
+        })
+    }
+
+    /// Reads the segment up to its end or its first invalid batch. Each valid batch goes into the
+    /// indexes, the leader epochs and the producer state.
+    pub(super) async fn scan(&mut self, walk: &mut Walk) -> Result<(), Stop> {
+        self.remove_stale_checkpoints().await?;
+        let mut may_write_indexes = true;
+        while walk.invalid.is_none() {
+            let Some((position, length)) = walk.scanner.next_read() else {
+                walk.invalid =
+                    walk.scanner.finish().err().or(walk.indexed.map(|_| Invalid::Corrupt));
+                break;
+            };
+            if may_write_indexes && self.must_write_indexes(&walk.index, walk.files.base) {
+                let (index, base) = (&mut walk.index, walk.files.base);
+                may_write_indexes = self.write_indexes(index, base, Ending::Keep).await?;
+            }
+            let bytes = match &walk.uncached {
+                Some(uncached) => {
+                    read_from_disk(self.files, uncached, &walk.log, position, length).await?
+                }
+                None => self.files.read(&walk.log, position, length).await?,
+            };
+            self.flips.current = self.replication().epoch;
+            let (config, epochs) =
+                (&self.params.config, (&mut self.epochs, self.found.log_start_offset));
+            self.epochs_changed |=
+                walk.take(&bytes, config, epochs, &mut self.rebuild, &mut self.flips);
+            if self.correct_flipped_epoch().await? {
+                return Err(Stop::StartOver);
+            }
+        }
+        if let Some(position) = self.find_misplaced(walk) {
+            self.learned.misplaced = Some((walk.files.base, position));
+            return Err(Stop::StartOver);
+        }
+        Ok(())
+    }
+
+    /// No successor can refute the last batch of a log. But a real gap there is either below the
+    /// checkpoints, or was only just copied from a leader.
+    fn find_misplaced(&self, walk: &Walk) -> Option<u64> {
+        let jump = walk.jump.filter(|_| self.learned.misplaced.is_none())?;
+        let committed = self.inputs.with(|it| it.set_aside.as_ref().map(|(_, offset)| *offset));
+        let is_doubtful = self.replication().is_replicated
+            && !self.is_compacted()
+            && self.waiting.iter().all(|it| it.log_bytes == 0)
+            && committed.is_some_and(|it| walk.end > self.found.recovery_point.max(it));
+        (jump.is_refuted || (is_doubtful && jump.is_one_bit())).then_some(jump.position)
+    }
+}
+
 impl Walk {
     /// Takes the bytes of a read. Returns whether they added a leader epoch.
-    pub(super) fn take(
+    fn take(
         &mut self,
         bytes: &[u8],
         config: &LogConfig,

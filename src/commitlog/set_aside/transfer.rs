@@ -8,10 +8,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use base::{Now, Offset, TopicPartition};
-use io_api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, Tunable, Tuning};
+use io_api::{FileEffect, FileRef, IoError, IoErrorKind, IoResult, Tunable, Tuning};
 
 use super::{Reservation, SetAsideFiles};
-use crate::step::{LogEffects, LogStep};
+use crate::procedure::Files;
+use crate::step::ignore_full_disk;
 
 /// The size of a copy's reads, unless many transfers run.
 const CHUNK_BYTES: Tunable = Tunable::new("set-aside chunk", 500, 1 << 20);
@@ -36,176 +37,105 @@ pub(crate) struct Origin<'a> {
     pub(crate) directory: &'a Path,
     pub(crate) partition: &'a TopicPartition,
     pub(crate) tuning: Tuning,
-    pub(crate) token: LogStep,
 }
 
-/// It has one effect in flight.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     piece: Piece,
-    token: LogStep,
     reservation: Reservation,
     target: FileRef,
     chunk_bytes: u32,
-    copied: u32,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    SyncingSegment,
-    Renaming,
-    /// Frees the segment's preallocated space.
-    Trimming,
-    Reading,
-    /// With the length of the chunk.
-    Writing(u32),
-    WritingBack(u32),
-    Emptying,
-    SyncingFile,
-    SyncingDirectory,
 }
 
 impl Transfer {
     /// `None` if the log directory has too many such files, or unconfirmed records do not fit.
-    pub(crate) fn start(
+    pub(crate) fn reserve(
         now: Now,
-        files: &SetAsideFiles,
-        Origin { directory, partition, tuning, token }: Origin<'_>,
+        budget: &SetAsideFiles,
+        Origin { directory, partition, tuning }: Origin<'_>,
         piece: Piece,
-        out: &mut LogEffects,
     ) -> Option<Self> {
-        let directory = directory.parent()?;
-        let bytes = piece.range.len() as u64;
-        let reserved = files.reserve(directory, partition, &piece, now);
-        let Some(reservation) = reserved else {
-            match files.is_unconfirmed() {
-                true => tracing::warn!(%partition, bytes, "no room for unconfirmed records"),
-                false => {
-                    tracing::error!(%partition, bytes, "{NOT_KEPT}: too many files are set aside");
-                }
+        let (directory, bytes) = (directory.parent()?, piece.range.len());
+        let Some(reservation) = budget.reserve(directory, partition, &piece, now) else {
+            if budget.is_unconfirmed() {
+                tracing::warn!(%partition, bytes, "no room for unconfirmed records");
+            } else {
+                tracing::error!(%partition, bytes, "{NOT_KEPT}: too many files are set aside");
             }
             return None;
         };
-        let stage = if reservation.file.bytes == 0 {
+        if reservation.file.bytes == 0 {
             tracing::error!(
                 %partition, bytes,
                 "{NOT_KEPT}: they exceed corelane.set.aside.bytes or the free space"
             );
-            Stage::Emptying
-        } else if piece.is_movable {
-            Stage::SyncingSegment
-        } else {
-            Stage::Reading
-        };
+        }
         let target = FileRef::new(directory.join(&*reservation.file.name));
-        let chunk_bytes = CHUNK_BYTES.get(tuning);
-        let mut transfer =
-            Self { piece, token, reservation, target, chunk_bytes, copied: 0, stage };
-        transfer.enter(stage, out);
-        Some(transfer)
+        Some(Self { piece, reservation, target, chunk_bytes: CHUNK_BYTES.get(tuning) })
     }
 
-    /// Returns whether the transfer has ended. After an error, nothing more may be truncated.
-    pub(crate) fn on_file(&mut self, outcome: FileOutcome, out: &mut LogEffects) -> IoResult<bool> {
-        let result = match outcome {
-            FileOutcome::Read(Ok(bytes)) if bytes.is_empty() => {
-                return Err(IoError::short_read(&self.piece.log, self.read_position().into()));
-            }
-            FileOutcome::Read(Ok(bytes)) => {
-                self.stage = Stage::Writing(bytes.len() as u32);
-                let (token, file) = (self.token, self.target.clone());
-                let (position, parts) = (self.copied.into(), vec![bytes]);
-                out.push(FileEffect::Write { token, file, position, parts });
-                return Ok(false);
-            }
-            FileOutcome::Read(result) => result.map(drop),
-            outcome => outcome.done(),
-        };
-        let next = match result {
-            Ok(()) => self.next_stage(),
-            Err(cause) => self.stage_after_error(cause)?,
-        };
-        next.into_iter().for_each(|stage| self.enter(stage, out));
-        Ok(next.is_none())
+    /// After an error, nothing more may be truncated.
+    pub(crate) async fn run(mut self, files: Files) -> IoResult<()> {
+        let is_kept = self.keep(&files).await.or_else(|cause| match cause.kind {
+            IoErrorKind::NoSpace | IoErrorKind::NotFound => Ok(self.give_up(cause)),
+            _ => Err(cause),
+        })?;
+        if !is_kept && let Err(cause) = files.truncate(&self.target, 0).await {
+            return ignore_full_disk(Err(cause));
+        }
+        ignore_full_disk(files.sync_directory(&self.reservation.directory).await)
     }
 
-    fn next_stage(&mut self) -> Option<Stage> {
-        Some(match self.stage {
-            Stage::SyncingSegment => Stage::Renaming,
-            Stage::Renaming => Stage::Trimming,
-            Stage::Reading => unreachable!("a read returns bytes"),
-            Stage::Writing(length) => Stage::WritingBack(length),
-            Stage::WritingBack(length) => {
-                self.copied += length;
-                let is_complete = self.read_position() == self.piece.range.end;
-                if is_complete {
-                    Stage::SyncingFile
-                } else if self.reservation.must_be_abandoned() {
-                    self.give_up("the disk is nearly full")
-                } else {
-                    Stage::Reading
-                }
-            }
-            Stage::Trimming | Stage::Emptying | Stage::SyncingFile => Stage::SyncingDirectory,
-            Stage::SyncingDirectory => return None,
-        })
-    }
-
-    fn stage_after_error(&mut self, cause: IoError) -> IoResult<Option<Stage>> {
-        Ok(match (self.stage, cause.kind) {
+    /// Renames or copies the batches. Returns whether the target has all of them.
+    async fn keep(&mut self, files: &Files) -> IoResult<bool> {
+        let Piece { log, range, is_movable, .. } = &self.piece;
+        if self.reservation.file.bytes == 0 {
+            return Ok(false);
+        }
+        if *is_movable {
+            files.sync(log).await?;
+            let (from, to) = (log.path().to_path_buf(), self.target.path().to_path_buf());
+            let rename = FileEffect::Rename { token: (), from, to, files: vec![log.clone()] };
+            let Err(cause) = files.one(rename).await.done() else {
+                // This frees the segment's preallocated space.
+                ignore_full_disk(files.truncate(log, range.end.into()).await)?;
+                return Ok(true);
+            };
             // The log's directory may be a link to another file system.
-            (Stage::Renaming, _) => Some(match self.reservation.reserve_space() {
-                true => Stage::Reading,
-                false => self.give_up(cause),
-            }),
-            (Stage::Trimming, IoErrorKind::NoSpace) => Some(Stage::SyncingDirectory),
-            (Stage::Emptying | Stage::SyncingDirectory, IoErrorKind::NoSpace) => None,
-            (_, IoErrorKind::NoSpace | IoErrorKind::NotFound) if self.stage != Stage::Emptying => {
-                Some(self.give_up(cause))
+            if !self.reservation.reserve_space() {
+                return Ok(self.give_up(cause));
             }
-            _ => return Err(cause),
-        })
+        }
+        self.copy(files).await
     }
 
-    fn give_up(&self, cause: impl std::fmt::Display) -> Stage {
+    async fn copy(&self, files: &Files) -> IoResult<bool> {
+        let (Piece { log, range, .. }, mut from) = (&self.piece, self.piece.range.start);
+        loop {
+            let share = SHARE_BYTES_MIN.max(BUFFER_BYTES / self.reservation.concurrency());
+            let wanted = self.chunk_bytes.min(share as u32).min(range.end - from);
+            let bytes = files.read(log, from.into(), wanted).await?;
+            if bytes.is_empty() {
+                return Err(IoError::short_read(log, from.into()));
+            }
+            let (position, length) = (u64::from(from - range.start), bytes.len() as u32);
+            files.write(&self.target, position, bytes).await?;
+            let file = self.target.clone();
+            files.one(FileEffect::WriteBack { token: (), file, position, length }).await.done()?;
+            from += length;
+            if from == range.end {
+                return files.sync(&self.target).await.map(|()| true);
+            }
+            if self.reservation.must_be_abandoned() {
+                return Ok(self.give_up("the disk is nearly full"));
+            }
+        }
+    }
+
+    /// Logs the loss of the batches, and returns that they are not kept.
+    fn give_up(&self, cause: impl std::fmt::Display) -> bool {
         let (file, bytes) = (self.target.path(), self.piece.range.len());
         tracing::error!(file = %file.display(), bytes, "{NOT_KEPT}: {cause}");
-        Stage::Emptying
-    }
-
-    fn enter(&mut self, stage: Stage, out: &mut LogEffects) {
-        self.stage = stage;
-        let (token, log, file) = (self.token, self.piece.log.clone(), self.target.clone());
-        out.push(match stage {
-            Stage::SyncingSegment => FileEffect::Sync { token, file: log },
-            Stage::Renaming => {
-                let (from, to) = (log.path().to_path_buf(), file.path().to_path_buf());
-                FileEffect::Rename { token, from, to, files: vec![log] }
-            }
-            Stage::Trimming => {
-                FileEffect::Truncate { token, file: log, length: self.piece.range.end.into() }
-            }
-            Stage::Reading => {
-                let share = SHARE_BYTES_MIN.max(BUFFER_BYTES / self.reservation.concurrency());
-                let position = self.read_position();
-                let length =
-                    self.chunk_bytes.min(share as u32).min(self.piece.range.end - position);
-                FileEffect::Read { token, file: log, position: position.into(), length }
-            }
-            Stage::Writing(_) => unreachable!("a write starts with the outcome of its read"),
-            Stage::WritingBack(length) => {
-                FileEffect::WriteBack { token, file, position: self.copied.into(), length }
-            }
-            Stage::Emptying => FileEffect::Truncate { token, file, length: 0 },
-            Stage::SyncingFile => FileEffect::Sync { token, file },
-            Stage::SyncingDirectory => {
-                FileEffect::SyncDirectory { token, directory: self.reservation.directory.clone() }
-            }
-        });
-    }
-
-    fn read_position(&self) -> u32 {
-        self.piece.range.start + self.copied
+        false
     }
 }

@@ -5,10 +5,11 @@ use std::path::Path;
 use base::wire::Reader;
 use base::{SortedMap, TopicPartition};
 use bytes::Bytes;
-use io_api::{FileEffect, FileOutcome, FileRef};
+use io_api::{FileEffect, FileRef};
 
 use super::{fingerprint, put_sized, read_sized};
 use crate::names::{DirectoryName, parse_directory_name};
+use crate::procedure::Files;
 
 pub(crate) const FILE_NAME: &str = ".log-summaries";
 /// Logs that do not fit get no summary.
@@ -18,70 +19,31 @@ const MAGIC: &[u8; 4] = b"CLS1";
 const CRC_AT: std::ops::Range<usize> = 4..8;
 const LISTINGS_MAX: usize = 64;
 
-/// Routes the outcome of an effect of [`SummaryWriter`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SummaryStep {
-    /// The listing of the log with this index.
-    List(usize),
-    Write,
-}
-
-/// Lists the closed logs for their fingerprints, and writes the file. It neither syncs nor fails,
-/// because a missing or torn file only slows down the next start.
-#[derive(Debug)]
-pub(crate) struct SummaryWriter {
-    logs: Vec<(TopicPartition, Bytes)>,
-    /// The logs whose listing has started.
-    started: usize,
-    in_flight: usize,
-    /// `None` once the write has started.
-    content: Option<Vec<u8>>,
-}
-
-impl SummaryWriter {
-    /// Takes the results of [`crate::Log::summary`].
-    pub(crate) fn new(logs: Vec<(TopicPartition, Bytes)>) -> Self {
-        let content = (!logs.is_empty()).then(|| [*MAGIC, [0; 4]].concat());
-        Self { logs, started: 0, in_flight: 0, content }
+/// Lists the closed logs for their fingerprints, and writes the file. `logs` has the results of
+/// [`crate::Log::summary`]. It neither syncs nor fails, because a missing or torn file only slows
+/// down the next start.
+pub(crate) async fn write_file(files: &Files, directory: &Path, logs: &[(TopicPartition, Bytes)]) {
+    if logs.is_empty() {
+        return;
     }
-
-    /// Issues the next effects. Returns whether the writer has finished.
-    pub(crate) fn advance(
-        &mut self,
-        directory: &Path,
-        mut issue: impl FnMut(FileEffect<SummaryStep>),
-    ) -> bool {
-        while self.in_flight < LISTINGS_MAX
-            && let Some((log, _)) = self.logs.get(self.started)
-        {
-            let token = SummaryStep::List(self.started);
-            issue(FileEffect::List { token, directory: directory.join(log.to_string()) });
-            (self.started, self.in_flight) = (self.started + 1, self.in_flight + 1);
-        }
-        if let Some(mut content) = self.content.take_if(|_| self.in_flight == 0) {
-            let crc = records::crc_of(&content[CRC_AT.end..]);
-            content[CRC_AT].copy_from_slice(&crc.to_be_bytes());
-            let (file, parts) = (FileRef::new(directory.join(FILE_NAME)), vec![content.into()]);
-            issue(FileEffect::Write { token: SummaryStep::Write, file, position: 0, parts });
-            self.in_flight = 1;
-        }
-        self.in_flight == 0
-    }
-
-    /// [`Self::advance`] must follow.
-    pub(crate) fn on_file(&mut self, step: SummaryStep, outcome: &FileOutcome) {
-        self.in_flight -= 1;
-        if let (SummaryStep::List(index), FileOutcome::Listed(Ok(entries))) = (step, outcome)
-            && let Some(content) = &mut self.content
-        {
-            let (before, (log, summary)) = (content.len(), &self.logs[index]);
-            put_sized(content, log.to_string().as_bytes());
-            put_sized(content, &[&fingerprint(entries).to_be_bytes(), &summary[..]].concat());
-            if content.len() > BYTES_MAX as usize {
-                content.truncate(before);
-            }
+    let (mut content, mut waiting) = ([*MAGIC, [0; 4]].concat(), 0..logs.len());
+    loop {
+        files.fill(LISTINGS_MAX, &mut waiting, |index| {
+            let (log, _) = &logs[index];
+            FileEffect::List { token: (), directory: directory.join(log.to_string()) }
+        });
+        let Some((index, outcome)) = files.next().await else { break };
+        let Ok(entries) = outcome.listed() else { continue };
+        let (before, (log, summary)) = (content.len(), &logs[index]);
+        put_sized(&mut content, log.to_string().as_bytes());
+        put_sized(&mut content, &[&fingerprint(&entries).to_be_bytes(), &summary[..]].concat());
+        if content.len() > BYTES_MAX as usize {
+            content.truncate(before);
         }
     }
+    let crc = records::crc_of(&content[CRC_AT.end..]);
+    content[CRC_AT].copy_from_slice(&crc.to_be_bytes());
+    _ = files.write(&FileRef::new(directory.join(FILE_NAME)), 0, content.into()).await;
 }
 
 /// The stored summaries by log, or `None` if the file is invalid.
