@@ -432,8 +432,8 @@ impl BrokerConfig {
         Ok(config)
     }
 
-    /// Kafka refuses to start with this conflict. Earlier releases started, so a node only warns.
-    pub(crate) fn check_compaction_lag(&self) -> Result<(), ConfigError> {
+    /// A rule that applies only at startup, as in Kafka. Dynamic configs may break it.
+    pub fn check_compaction_lag(&self) -> Result<(), ConfigError> {
         self.topic_defaults.with(&Pairs::new())?.check_compaction_lag()
     }
 

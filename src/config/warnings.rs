@@ -69,8 +69,6 @@ pub fn warnings(config: &BrokerConfig) -> Vec<String> {
         warnings.push(format!("{text} keys={unimplemented:?}"));
     }
     warnings.extend(config.replica_selector_warning());
-    let conflict = config.check_compaction_lag().err();
-    warnings.extend(conflict.map(|error| format!("the topic defaults conflict: {error}")));
     if !unknown.is_empty() {
         warnings.push(format!("ignoring unknown configs keys={unknown:?}"));
     }

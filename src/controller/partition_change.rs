@@ -353,7 +353,7 @@ impl<'a> PartitionChange<'a> {
         let rank = |replica: &NodeId| self.image.rank(*replica, partition);
         let wanted = match self.election {
             Election::Preferred => replicas.clone().next().filter(|it| {
-                rank(it) < metadata::Rank::Unreachable && !self.image.is_barred_from_leading(*it)
+                rank(it) < metadata::Rank::Unreachable && !self.image.is_in_maintenance(*it)
             }),
             Election::Successor(successor) => Some(successor),
             _ => None,

@@ -57,8 +57,7 @@ pub enum Remedy {
     Report,
     /// It only names the broker, because an operator has lifted the demotion.
     Lifted,
-    /// It moves the broker's leaders. Release 0.4.0 reads this as a report, and so its leaders
-    /// keep the broker in their ISRs too.
+    /// It moves the broker's leaders, but keeps it in its ISRs.
     MoveLeaders,
     /// It also removes the broker from the ISRs that can spare it.
     Demote,
@@ -90,7 +89,7 @@ pub struct Demotion {
     pub healthy_period: Duration,
     /// The measurements, as a clause.
     pub evidence: String,
-    /// Only some causes need one, and release 0.4.0 stores none.
+    /// Only some causes need one.
     pub retest: Option<Retest>,
 }
 
@@ -143,7 +142,7 @@ impl Remedy {
 }
 
 impl Retest {
-    /// It is an entry of its own, which release 0.4.0 skips.
+    /// It is stored as an entry of its own, after that of the broker's demotion.
     fn encode(&self, broker: NodeId) -> String {
         match self {
             Self::UsualTime(time) => {
@@ -174,16 +173,6 @@ impl Demotion {
     /// False if the controller only names the broker.
     pub fn is_enforced(&self) -> bool {
         matches!(self.remedy, Remedy::MoveLeaders | Remedy::Demote)
-    }
-
-    /// The fitness of the replicas that it covers, if it is enforced.
-    pub(crate) fn rank(&self) -> Rank {
-        match self.remedy {
-            // A controller of release 0.4.0 shrinks the ISRs for every cause, and a leader that
-            // disagreed would expand them again at once.
-            Remedy::Demote => self.cause.rank().max(Rank::Impaired),
-            Remedy::Report | Remedy::Lifted | Remedy::MoveLeaders => Rank::Unreachable,
-        }
     }
 
     /// The stored list, which is empty without entries.
@@ -264,16 +253,13 @@ mod tests {
     }
 
     #[test]
-    fn the_state_decides_whether_a_broker_leaves_its_isrs() {
-        for (state, rank) in [
-            ("demoted", Some(Rank::Impaired)),
-            ("drained", Some(Rank::Unreachable)),
-            ("lifted", None),
-            ("reported", None),
-        ] {
+    fn the_state_decides_whether_a_demotion_is_enforced() {
+        for (state, is_enforced) in
+            [("demoted", true), ("drained", true), ("lifted", false), ("reported", false)]
+        {
             let stored = format!("2:17:{state}:listener::10:closed");
             let it = Demotion::parse(&stored).unwrap();
-            assert_eq!(it.is_enforced().then(|| it.rank()), rank, "{state}");
+            assert_eq!(it.is_enforced(), is_enforced, "{state}");
             assert_eq!(it.encode(), format!(",{stored}"));
         }
     }

@@ -1,5 +1,5 @@
 //! The tagged fields by which the controller learns of unhealthy brokers, and names them to clients
-//! (decision 0088). Kafka and earlier releases ignore them, and send none.
+//! (decision 0088). Kafka ignores them, and sends none.
 
 use base::wire::{Reader, UnknownTags, Writer};
 use base::{Duration, Instant, NodeId, Offset, PartitionIndex, SortedSet, Uuid};
@@ -60,7 +60,6 @@ pub struct HealthReport {
     /// The listeners of other brokers that it watches.
     pub listeners: Vec<ListenerProbe>,
     /// Its own client listeners, and for how long each has had no request from an application.
-    /// Release 0.4.0 lists none.
     pub idle_listeners: Vec<(String, Duration)>,
     /// Its list of topics with `acks=0` or `acks=1`, unless the metadata has that already.
     pub weak_writes: Option<Str>,
@@ -164,7 +163,7 @@ impl HealthReport {
         let it = &mut find(tags, HEALTH_TAG, 4 * ENTRIES_MAX)?;
         let (interval, lag_time) = (duration(it)?, duration(it)?);
         let min_isr = it.unsigned_varint().ok()?;
-        let (is_stopping, is_saturated) = (it.bool().ok()?, it.bool().ok()?);
+        let (is_stopping, _unused) = (it.bool().ok()?, it.bool().ok()?);
         let mut report = Self {
             interval,
             lag_time,
@@ -199,14 +198,7 @@ impl HealthReport {
         report.drained =
             drained.map(|it| (it.topic_id, PartitionIndex(it.partition_index))).collect();
         report.weak_writes = envelope.weak_writes;
-        match envelope.health {
-            Some(details) => report.take_details(details),
-            // Release 0.4.0 does not say which partitions a saturated shard has.
-            None if is_saturated => {
-                report.saturated_leaders = report.leaders.iter().map(|(id, _)| *id).collect();
-            }
-            None => {}
-        }
+        report.take_details(envelope.health.unwrap_or_default());
         Some(report)
     }
 
@@ -217,7 +209,8 @@ impl HealthReport {
         write_duration(&mut out, self.lag_time);
         out.unsigned_varint(self.min_isr);
         out.bool(self.is_stopping);
-        out.bool(!self.saturated_leaders.is_empty());
+        // The released layout has a flag here that no reader uses.
+        out.bool(false);
         out.unsigned_varint(self.traffic);
         write_duration(&mut out, self.shard_stall);
         write_duration(&mut out, self.metadata_stall);
@@ -255,7 +248,7 @@ impl HealthReport {
         }
     }
 
-    /// The measurements that the layout of release 0.4.0 has no room for.
+    /// The measurements that the fixed layout of [`HEALTH_TAG`] has no room for.
     fn details(&self) -> HealthData {
         let ms = |time: Duration| time.as_millis().try_into().unwrap_or(i32::MAX);
         let leaders = self.saturated_leaders.iter().map(|id| id.0);
@@ -405,8 +398,8 @@ mod tests {
     #[test]
     fn details_travel_in_the_envelope_and_a_report_is_valid_without_them() {
         let mut report = report_without_details();
-        report.saturated_leaders = vec![NodeId(6)];
         let without_details = report.clone();
+        report.saturated_leaders = vec![NodeId(6)];
         report.followers[0].is_synced = true;
         report.directories[0].read_stall = Duration::from_millis(14);
         report.idle_listeners = vec![("C".into(), Duration::from_millis(15))];

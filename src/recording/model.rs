@@ -13,8 +13,8 @@ pub const STALL_MIN: Duration = Duration::from_millis(50);
 pub const SHORT_MS_MIN: u32 = 2;
 /// The same as a duration.
 pub const SHORT_MIN: Duration = Duration::from_millis(SHORT_MS_MIN as u64);
-/// The broker of an [`Event::IsrChange`] that stands for created or deleted partitions. Release
-/// 0.4.0 ignores this broker, whereas it could not decode a recording with a new kind of event.
+/// The broker of an [`Event::IsrChange`] that stands for created or deleted partitions. Stored
+/// recordings have this form, and a reader drops a whole block if it has an unknown kind of event.
 pub const ALL_REPLICAS: i32 = -1;
 const TEXT_BYTES_MAX: usize = 100;
 

@@ -78,6 +78,7 @@ pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
     let hints = config::near_misses(&pairs);
     let explain = |error| hints.into_iter().fold(error, ConfigError::with_hint);
     let mut config = BrokerConfig::validated(pairs).map_err(explain)?;
+    config.check_compaction_lag()?;
     config.set_default_host(canonical_hostname);
     Ok(config)
 }

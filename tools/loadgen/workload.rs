@@ -447,7 +447,7 @@ fn latency_ms(text: &str) -> Result<f64, &'static str> {
     ms.ok_or("expected milliseconds from 0.001 to 3600000, or a duration such as 500us")
 }
 
-/// The size of `--backlog`. Unlike elsewhere, `MB` and `M` are binary, as in release 0.4.0.
+/// The size of `--backlog`. Unlike elsewhere, `MB` and `M` are binary, as the manual says.
 fn size(text: &str) -> Result<u64, &'static str> {
     let (digits, suffix) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let suffix = suffix.to_ascii_uppercase();

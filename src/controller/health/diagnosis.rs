@@ -214,9 +214,9 @@ impl<'a> Diagnoser<'a> {
         let observers_min = self.observers_min(broker, Cause::Listener, threshold);
         self.observations[&broker].by_listener.iter().find_map(|(name, waits)| {
             let tally = threshold.tally(waits, STALL_TIMEOUT);
-            let idle = report.idle_listeners.iter().find(|(it, _)| it == name).map(|(_, it)| *it);
+            let (_, idle) = report.idle_listeners.iter().find(|(it, _)| it == name)?;
             // If a client has got through since the probes began to fail, only they are blocked.
-            let has_clients = idle.is_some_and(|idle| idle + ARRIVAL_SLACK < tally.wait);
+            let has_clients = *idle + ARRIVAL_SLACK < tally.wait;
             if !tally.is_conclusive(observers_min) || has_clients {
                 return None;
             }
@@ -224,7 +224,6 @@ impl<'a> Diagnoser<'a> {
             let evidence = format!("{tally} could not connect to its listener {name} for {wait}");
             Some(Finding {
                 retest: Some(Retest::Listener((*name).to_owned())),
-                doubt: idle.is_none().then_some(Doubt::NoHarm),
                 ..Finding::new(Cause::Listener, evidence)
             })
         })

@@ -48,15 +48,14 @@ pub(super) fn partition_changes(
     may_remove: MayRemove<'_>,
     may_move: MayMove<'_>,
 ) -> Proposal<bool> {
-    let is_demoted =
-        |id: &NodeId| image.is_barred_from_leading(*id) || image.demotion(*id).is_some();
+    let is_demoted = |id: &NodeId| image.is_in_maintenance(*id) || image.demotion(*id).is_some();
     if !image.alive_brokers().any(|it| is_demoted(&it.id)) {
         return Proposal::no_records(false);
     }
     let is_affected = |it: &Partition| {
         let is_unhealthy = |id: &NodeId| image.replica_demotion(*id, it).is_some();
         it.leader != NodeId::NONE
-            && (image.is_barred_from_leading(it.leader) || it.isr.iter().any(is_unhealthy))
+            && (image.is_in_maintenance(it.leader) || it.isr.iter().any(is_unhealthy))
     };
     let (stops, loads, mut records) = (PermittedStops::of(image), SortedMap::new(), Vec::new());
     let mut planner = Planner { image, stops, may_remove, may_move, loads };
@@ -118,7 +117,7 @@ impl Planner<'_> {
         let cause = image.replica_demotion(old_leader, partition).map(|it| it.cause);
         let can_follow = !matches!(cause, Some(Cause::Leaders | Cause::Metadata));
         // Maintenance is the operator's decision, like an election.
-        let may_move = image.is_barred_from_leading(old_leader) || (self.may_move)(old_leader, key);
+        let may_move = image.is_in_maintenance(old_leader) || (self.may_move)(old_leader, key);
         let successor = better(old_leader)
             .filter(|id| may_move && (can_follow || leaves(*id, old_leader)))
             .min_by_key(|id| {

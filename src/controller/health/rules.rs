@@ -75,14 +75,11 @@ impl Restraint {
 /// something else must not, or the demotion would outlast its cause. If that trouble is proven, it
 /// gets a verdict of its own when this one ends.
 pub(super) fn prolongs(sign: &Finding, verdict: &Demotion) -> bool {
-    let is_harmless = sign.doubt == Some(Doubt::NoHarm);
     let is_related = match (sign.cause, verdict.cause) {
         (Cause::Slow, cause) => cause == Cause::Slow || verdict.was_slow(),
-        // Release 0.4.0 retests such a broker with probes of its replication listener.
-        (Cause::Listener, Cause::Followers) => is_harmless,
         (Cause::Listener, cause) => cause == Cause::Listener,
         // A broker that is silent or stuck cannot show that it has recovered from anything.
-        _ => !is_harmless || !verdict.is_enforced(),
+        _ => sign.doubt != Some(Doubt::NoHarm) || !verdict.is_enforced(),
     };
     let covers_verdict = sign.directories.is_empty()
         || sign.directories.iter().any(|it| verdict.directories.contains(it));
@@ -116,7 +113,7 @@ mod tests {
                 None,
                 Some(SilenceAllowed),
             ),
-            (calm, Listener, Some(Doubt::NoHarm), Some(NoHarm)),
+            (calm, Disk, Some(Doubt::NoHarm), Some(NoHarm)),
             (calm, Disk, Some(Doubt::Outage), Some(Outage)),
             (calm, Slow, Some(Doubt::Load), Some(Load)),
             (probes_blocked, Listener, None, Some(ProbesBlocked)),
@@ -147,7 +144,6 @@ mod tests {
             ("another directory hangs", (Disk, first), (Disk, second, None), false),
             ("its port is still closed", (Listener, whole), (Listener, whole, None), true),
             ("its client port is closed", (Followers, whole), (Listener, whole, None), false),
-            ("release 0.4.0 probes it", (Followers, whole), (Listener, whole, no_harm), true),
         ];
         let ids = |numbers: &[u8]| numbers.iter().map(|it| Uuid([*it; 16])).collect();
         for (case, (cause, directories), (sign, affected, doubt), expected) in cases {

@@ -332,7 +332,7 @@ fn a_closed_listener_only_moves_leaders_and_only_if_no_client_arrives() {
     let cases: [(&str, &[i32], Idle, &[Remedy]); 5] = [
         ("nobody reaches it", &[1], Some, &[Remedy::MoveLeaders]),
         ("clients reach it", &[1], |_| Some(Duration::ZERO), &[]),
-        ("it runs release 0.4.0", &[1], |_| None, &[Remedy::Report]),
+        ("it serves no clients there", &[1], |_| None, &[]),
         ("nobody reaches two", &[1, 2], Some, &[Remedy::Report; 2]),
         ("clients reach all", &[1, 2, 3], |_| Some(Duration::ZERO), &[]),
     ];
@@ -417,15 +417,14 @@ fn maintenance_spreads_the_leaders_keeps_the_isrs_and_is_passed_over_in_a_failov
 }
 
 #[test]
-fn a_maintenance_that_has_reordered_replicas_allows_the_election_that_ends_it() {
+fn a_broker_in_maintenance_wins_no_preferred_election_whatever_its_record_lists() {
     let (mut world, record) =
         (World::new(3, 2, &[&[1, 2, 3]]), balancer::records::maintenance_resource(NodeId(1), 0));
-    for (list, leader) in [("orders", 2), ("orders,t:0:1:2:3", 1)] {
+    for list in ["orders,t:0:1:2:3", "orders"] {
         world.store(&record, list);
-        let proposal = crate::balance_leaders(&world.params, &world.image);
-        world.image = after(&world.image, &proposal.records);
         world.stall(2, &[]);
-        assert_eq!(world.state(0).0, leader);
+        assert_eq!(world.state(0).0, 2);
+        assert!(crate::balance_leaders(&world.params, &world.image).records.is_empty());
     }
 }
 

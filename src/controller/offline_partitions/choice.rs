@@ -310,7 +310,7 @@ mod tests {
         check(false, table);
     }
 
-    /// Release 0.4.0 reports a log as intact after any clean shutdown, and with `flush.messages=1`.
+    /// Only the metadata can prove that a log has all committed records.
     #[test]
     fn a_report_does_not_make_a_restarted_replica_complete() {
         let table = "

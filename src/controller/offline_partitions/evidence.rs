@@ -91,7 +91,7 @@ impl Evidence {
         let partition = view.partition;
         let replica = |(&id, &directory)| {
             let state = self.state(view.image, id, directory, silent);
-            // The log report can be newer than the stored one, and release 0.4.0 has no other.
+            // The log report can be newer than the stored damage report.
             let condition = match state.log().is_some_and(|log| log.is_damaged) {
                 true => ReplicaCondition::Damaged,
                 false => view.image.condition(id, key),

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, SortedMap};
+use base::{NodeId, SortedMap, SortedSet};
 
 use super::Image;
 use crate::demotions::{DEMOTIONS_MAX, DEMOTIONS_RESOURCE, Demotion, Rank, Retest};
@@ -18,8 +18,7 @@ pub(crate) struct Demotions {
     /// The quorum epoch of the controller that wrote `unhealthy`.
     controller_epoch: i32,
     unhealthy: SortedMap<NodeId, Demotion>,
-    /// With whether the command has reordered replicas.
-    maintenance: SortedMap<NodeId, bool>,
+    maintenance: SortedSet<NodeId>,
 }
 
 impl Image {
@@ -47,21 +46,15 @@ impl Image {
         })
     }
 
-    /// Whether an operator has demoted the broker. It stays in its ISRs.
+    /// Whether an operator has demoted the broker. It gives up its leaders, but stays in its ISRs.
     pub fn is_in_maintenance(&self, broker: NodeId) -> bool {
-        self.demotions.maintenance.contains_key(&broker)
-    }
-
-    /// Whether the controller keeps leadership off a broker in maintenance. It does not if replicas
-    /// were reordered, because release 0.3.0 elects the broker before it deletes the record.
-    pub fn is_barred_from_leading(&self, broker: NodeId) -> bool {
-        self.demotions.maintenance.get(&broker) == Some(&false)
+        self.demotions.maintenance.contains(&broker)
     }
 
     /// How fit a broker's replica is.
     pub fn rank(&self, broker: NodeId, partition: &Partition) -> Rank {
         match self.replica_demotion(broker, partition) {
-            Some(it) => it.rank(),
+            Some(it) => it.cause.rank(),
             None if self.is_in_maintenance(broker) => Rank::InMaintenance,
             None => Rank::Healthy,
         }
@@ -94,8 +87,8 @@ impl Image {
             && let Some(broker) = id.parse().ok().map(NodeId).filter(|it| it.to_string() == id)
         {
             let brokers = &mut Arc::make_mut(&mut self.demotions).maintenance;
-            if let Some(value) = value {
-                brokers.insert(broker, value.contains(','));
+            if value.is_some() {
+                brokers.insert(broker);
             } else {
                 brokers.remove(&broker);
             }

@@ -53,8 +53,8 @@ impl LogReporter {
         }
     }
 
-    /// Judges the last shutdown as the controller will (KIP-966). A controller of release 0.4.0
-    /// would trust an intact log even after it has rejected the marker's epoch.
+    /// Judges the last shutdown as the controller will (KIP-966). Without the ELR feature, the last
+    /// ISR member stays listed after a restart, so only its report shows that it is from a backup.
     pub(super) fn on_registering(&mut self, request: &BrokerRegistrationRequest, image: &Image) {
         let previous = image.broker(self.node);
         // After a lost response, the image can already show this process.

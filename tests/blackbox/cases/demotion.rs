@@ -1,4 +1,4 @@
-//! What an operator sees of a demotion, and the end of a maintenance that release 0.3.0 began.
+//! What an operator sees of a demotion, and the end of a maintenance that reordered replicas.
 
 use std::process::Command;
 

@@ -9,7 +9,6 @@ use faultfs::Unsynced;
 use crate::load::checkpointed::{
     RECORD_BYTES, check_records, checkpoints, write, write_checkpointed,
 };
-use crate::mixed::versions_campaign::{THIRD_RELEASE, released};
 use crate::monitoring::{add_admin_listener, get};
 use crate::procedures::passes_on;
 
@@ -102,29 +101,18 @@ fn a_start_without_the_checkpoints_validates_the_whole_segment() {
 
 #[test]
 fn kafka_continues_a_killed_node_and_leaves_no_checkpoint() {
-    if target() == Target::Corelane {
-        continue_with(Target::Kafka.into());
+    if target() != Target::Corelane {
+        return;
     }
-}
-
-mod campaign {
-    #[test]
-    #[ignore = "a campaign"]
-    fn checkpoints_under_the_third_release() {
-        super::continue_with(super::released(super::THIRD_RELEASE));
-    }
-}
-
-fn continue_with(other: Program) {
     let mut broker = Broker::start(&SETTINGS);
     broker.client().create_topic("t", 1, &[]);
     write_checkpointed(&broker, 0..300);
     write(&broker, "t", 300..301);
     broker.edit_properties(|it| it.replace(SETTINGS[0].0, "#"));
-    for (program, end) in [(other, 301), (Target::Corelane.into(), 302)] {
+    for (program, end) in [(Target::Kafka, 301), (Target::Corelane, 302)] {
         broker.kill();
         assert_eq!(checkpoints(&broker).is_empty(), end == 302);
-        broker.set_program(program);
+        broker.set_program(Program::from(program));
         broker.start_and_wait();
         write(&broker, "t", end..end + 1);
         assert_eq!(check_records(&broker, "t"), end + 1);

@@ -49,7 +49,6 @@ class MixedClients {
 
     final Map<String, Object> config;
     final List<String> kinds;
-    final boolean hasTransactions;
     final Map<String, Progress> progress = new LinkedHashMap<>();
     final List<Thread> readers = new ArrayList<>();
     final AtomicInteger transactions = new AtomicInteger();
@@ -61,17 +60,14 @@ class MixedClients {
 
     MixedClients(Map<String, Object> config, List<String> kinds) {
         this.config = MixedLoad.with(config, "request.timeout.ms", 10_000);
-        this.kinds = kinds.stream().filter(kind -> !kind.equals("no-transactions")).toList();
-        hasTransactions = this.kinds.size() == kinds.size();
+        this.kinds = kinds;
     }
 
     void start() {
         Progress acknowledged = track("producer");
         writer = MixedLoad.spawn("producer", () -> produce(acknowledged));
-        if (hasTransactions) {
-            Progress copied = track("transactions");
-            readers.add(MixedLoad.spawn("processor", () -> process(copied)));
-        }
+        Progress copied = track("transactions");
+        readers.add(MixedLoad.spawn("processor", () -> process(copied)));
         for (String kind : kinds) {
             Progress committed = track(kind);
             Progress read = new Progress();
@@ -130,7 +126,6 @@ class MixedClients {
             });
         }
         verify(SOURCE, count);
-        if (!hasTransactions) return count * PARTITIONS + " records";
         verify(COPY, count);
         return "%d records, each copied once in %d transactions with %d processor restarts"
             .formatted(count * PARTITIONS, transactions.get(), processorRestarts.get());

@@ -64,8 +64,7 @@ pub struct Layout {
     /// Added to every `format` command.
     pub format_options: &'static str,
     /// The group members that run beside the idempotent and transactional producers: any of
-    /// `classic`, `consumer` and `share`, separated by commas. `no-transactions` omits the
-    /// transactional producer.
+    /// `classic`, `consumer` and `share`, separated by commas.
     pub clients: &'static str,
 }
 

@@ -1,8 +1,8 @@
 //! `cluster maintenance`: moves a broker's leaders away and back.
 //!
 //! A record in the cluster demotes the broker, and the controller does the rest (decision 0088).
-//! The controllers of Kafka and of earlier releases ignore it, and return leadership to the first
-//! replica. For them the command reorders the replicas, and keeps the old orders in the record.
+//! Kafka's controller ignores it, and returns leadership to the first replica. Under that
+//! controller the command reorders the replicas, and keeps the old orders in the record.
 
 use base::{SortedMap, SortedSet};
 use clap::{Args, Subcommand, value_parser};

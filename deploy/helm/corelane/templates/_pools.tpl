@@ -2,8 +2,8 @@
 A pool is the pods of one StatefulSet: the brokers, or the dedicated controllers. Templates that
 concern one take the root context with the further key `pool`.
 
-`helm upgrade --reuse-values` ignores this chart's values.yaml, so every value that an earlier
-release lacks needs its default in the templates too.
+`helm upgrade --reuse-values` keeps the values.yaml of the first install through every upgrade, so
+each value that was added after the first chart needs its default in the templates too.
 */}}
 {{- define "corelane.pools" -}}
 - {{ include "corelane.brokers" . }}

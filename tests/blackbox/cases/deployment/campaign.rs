@@ -13,7 +13,7 @@ use super::kubernetes::{Pod, Release, SECRET};
 use super::podman::{IMAGE, NETWORK, Podman};
 use super::{RUNNING, compose_services, deploy, items, text};
 use crate::campaign::log_progress;
-use crate::mixed::versions_campaign::{SECOND_RELEASE, released};
+use crate::mixed::versions_campaign::{PREVIOUS_RELEASE, released};
 
 #[test]
 #[ignore = "a campaign"]
@@ -28,11 +28,11 @@ fn platforms() {
 #[test]
 #[ignore = "a campaign"]
 fn kubernetes() {
-    let Program::Corelane(previous) = released(SECOND_RELEASE) else {
+    let Program::Corelane(previous) = released(PREVIOUS_RELEASE) else {
         panic!("a release is a Corelane binary")
     };
     let mut command = python("kubernetes_campaign");
-    command.arg(corelane()).arg(SECOND_RELEASE).arg(previous);
+    command.arg(corelane()).arg(PREVIOUS_RELEASE).arg(previous);
     assert!(command.status().unwrap().success(), "the Kubernetes campaign failed");
 }
 

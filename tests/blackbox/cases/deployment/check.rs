@@ -115,15 +115,12 @@ fn check_tries_the_object_store_and_shows_no_secret() {
 }
 
 #[test]
-fn conflicting_compaction_lags_start_with_a_warning_as_they_did_in_the_first_release() {
+fn conflicting_compaction_lags_are_refused_as_in_kafka() {
     let work_dir =
         WorkDir::new("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8");
-    let warning = "min.compaction.lag.ms (9) exceeds max.compaction.lag.ms (8)";
-    work_dir.format().ok();
-    work_dir.run("check file").ok().says(warning);
-    let mut node = start_node(&work_dir.command("start file"));
-    node.wait_for(RUNNING);
-    node.stop().ok().says(warning);
+    let error = "min.compaction.lag.ms (9) exceeds max.compaction.lag.ms (8)";
+    work_dir.run("check file").fails().says(error);
+    work_dir.run("start file").fails().says(error);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Rolls from older releases to this build and back.
+//! Rolls from older Kafka releases and from the previous release to this build and back.
 
 use std::fs;
 use std::process::Command;
@@ -16,12 +16,7 @@ const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 const KAFKA_4_1: Program = Program::Kafka("4.1.2");
 const KAFKA_4_2: Program = Program::Kafka("4.2.2");
 const KAFKA_4_3: Program = Program::Kafka("4.3.2");
-const FIRST_RELEASE: &str = "ced499e";
-/// It replicates only with plain Fetch requests.
-pub(crate) const SECOND_RELEASE: &str = "80138bd9";
-/// It is the last without segment checkpoints.
-pub(crate) const THIRD_RELEASE: &str = "37d40752";
-const PREVIOUS_RELEASE: &str = "0545ff1d";
+pub(crate) const PREVIOUS_RELEASE: &str = "0545ff1d";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
 
 #[test]
@@ -69,27 +64,6 @@ fn from_kafka_4_2() {
 fn from_kafka_4_3() {
     let layout = Layout { quorum: Quorum::Dynamic, is_secured: true, ..Layout::default() };
     roll_and_return(MixedCluster::start(&layout, |_| KAFKA_4_3), &KAFKA_4_3);
-}
-
-#[test]
-#[ignore = "a campaign"]
-fn from_first_release() {
-    let released = released(FIRST_RELEASE);
-    let layout = Layout { clients: "classic,no-transactions", ..Layout::default() };
-    roll_and_return(MixedCluster::start(&layout, |_| released.clone()), &released);
-}
-
-#[test]
-#[ignore = "a campaign"]
-fn from_second_release() {
-    let released = released(SECOND_RELEASE);
-    roll_and_return(MixedCluster::start(&Layout::default(), |_| released.clone()), &released);
-}
-
-#[test]
-#[ignore = "a campaign"]
-fn from_third_release() {
-    roll_under_perf_test(&released(THIRD_RELEASE));
 }
 
 #[test]
