@@ -26,6 +26,7 @@ mod resources;
 mod sasl_keys;
 mod settings;
 pub mod strimzi;
+pub mod text;
 mod tls;
 mod topic;
 mod value;
@@ -59,8 +60,8 @@ pub use tls::{
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
 pub use warnings::{
-    is_ignored_for_brokers, is_ignored_for_groups, is_ignored_for_topics, near_misses,
-    repeated_keys, warnings,
+    encoding_warning, is_ignored_for_brokers, is_ignored_for_groups, is_ignored_for_topics,
+    near_misses, repeated_keys, warnings,
 };
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! `share.auto.offset.reset`.
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::temporal::SpanParser;
+
 /// Where a share group starts in a partition for which it has no start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
@@ -25,32 +28,17 @@ impl OffsetReset {
     }
 }
 
-/// A duration that is not negative, of days, hours, minutes and seconds, in this order
-/// (`java.time.Duration.parse`).
+/// A duration that is not negative, and that `java.time.Duration.parse` also accepts, because a
+/// Kafka node may have to read it. Java has no unit above days, and only seconds have fractions.
 fn duration_ms(text: &str) -> Option<i64> {
-    let upper = text.to_ascii_uppercase();
-    let rest = upper.strip_prefix('P').filter(|it| !it.is_empty() && !it.ends_with('T'))?;
-    let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
-    let time = sum_ms(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)])?;
-    Some(sum_ms(days, &[('D', 86_400_000)])?.saturating_add(time))
-}
-
-fn sum_ms(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
-    let mut sum = 0_i64;
-    for &(unit, unit_ms) in units {
-        let Some((number, rest)) = text.split_once(unit) else { continue };
-        let parts = number.split_once('.').filter(|_| unit == 'S');
-        let (whole, fraction) = parts.unwrap_or((number, ""));
-        if whole.is_empty() || !whole.bytes().chain(fraction.bytes()).all(|it| it.is_ascii_digit())
-        {
-            return None;
-        }
-        let whole_ms = whole.parse().unwrap_or(i64::MAX).saturating_mul(unit_ms);
-        sum =
-            sum.saturating_add(whole_ms).saturating_add(format!("{fraction:0<3.3}").parse().ok()?);
-        text = rest;
+    let text = text.to_ascii_uppercase();
+    let before_time = text.split('T').next()?;
+    let has_other_fraction = text.contains(['.', ',']) && !text.ends_with('S');
+    if before_time.contains(['-', 'Y', 'M', 'W']) || has_other_fraction {
+        return None;
     }
-    text.is_empty().then_some(sum)
+    let span = SpanParser::new().parse_span(&text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -66,11 +54,13 @@ mod tests {
             ("P1DT2H3M4.5S", 93_784_500),
             ("PT0.0129S", 12),
             ("PT0S", 0),
-            ("P99999999999999999999D", i64::MAX),
+            ("PT1,5S", 1_500),
+            ("P365000D", 31_536_000_000_000),
         ] {
             assert_eq!(duration_ms(text), Some(ms), "{text}");
         }
-        for text in ["", "P", "PT", "1D", "PTS", "P1H", "PT1S1H", "PT1.5H", "P1DT", "PT-1S"] {
+        let malformed = ["", "P", "PT", "1D", "PTS", "P1H", "PT1S1H", "P1DT", "PT-1S"];
+        for text in malformed.into_iter().chain(["PT1.5H", "P1W", "P0M1D", "P1Y", "-PT1S"]) {
             assert_eq!(duration_ms(text), None, "{text}");
         }
     }

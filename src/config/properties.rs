@@ -2,6 +2,8 @@
 
 use base::SortedMap;
 
+use crate::text::{self, TextError};
+
 /// Keys and values, sorted by key.
 pub type Pairs = SortedMap<String, String>;
 
@@ -11,38 +13,25 @@ pub enum PropertiesError {
     /// `\u` without four hexadecimal digits after it.
     #[error("\\u must be followed by four hexadecimal digits")]
     UnicodeEscape,
-    /// The bytes contradict the encoding that the start of the file indicates.
-    #[error("the file starts as {0} but is not valid {0}; save it again in one encoding")]
-    Encoding(&'static str),
+    /// The file is not text.
+    #[error(transparent)]
+    Encoding(#[from] TextError),
 }
 
 /// Parses a file. The last value of a repeated key wins.
 pub fn parse(file: &[u8]) -> Result<Pairs, PropertiesError> {
-    Ok(entries(&decode(file)?)?.into_iter().collect())
+    Ok(entries(&text::from_latin1(file)?)?.into_iter().collect())
 }
 
-/// The text of a file: ISO-8859-1 as in Java, unless it is UTF-16 or has a UTF-8 byte order mark.
-/// Java reads a mark as part of the first key, which silently disables that setting.
-pub fn decode(file: &[u8]) -> Result<String, PropertiesError> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok();
-        // UTF-32 also starts like this, and has a zero in every other unit.
-        let text = text.filter(|text| odd.is_empty() && !text.contains('\0'));
-        text.ok_or(PropertiesError::Encoding("UTF-16"))
+/// Writes a key or a value in ASCII, which every reader of properties decodes alike.
+pub fn escape(text: &str, is_key: bool) -> String {
+    let special = if is_key { "\\ =:#!" } else { "\\" };
+    let escape = |(index, unit): (usize, u16)| match u8::try_from(unit).map(char::from) {
+        Ok(it) if special.contains(it) || (index, it) == (0, ' ') => format!("\\{it}"),
+        Ok(it @ ' '..='~') => it.to_string(),
+        _ => format!("\\u{unit:04x}"),
     };
-    let latin1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect();
-    match file {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(file, u16::from_le_bytes),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(file, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => {
-            Ok(str::from_utf8(rest).map_or_else(|_| latin1(rest), str::to_owned))
-        }
-        _ => Ok(latin1(file)),
-    }
+    text.encode_utf16().enumerate().map(escape).collect()
 }
 
 /// The keys and values of a text in their order, repeated keys included. `\uXXXX` is a UTF-16
@@ -243,24 +232,22 @@ mod tests {
                         .collect(),
                 ),
             };
-            let ours = parse(&file).ok();
+            let ours = match parse(&file) {
+                // Java accepts NUL, which is a sign of UTF-16 without a byte order mark.
+                Err(PropertiesError::Encoding(TextError::Nul)) if file.contains(&0) => continue,
+                ours => ours.ok(),
+            };
             assert_eq!(ours, expected, "{:?}", String::from_utf8_lossy(&file));
         }
     }
 
-    /// With a byte order mark in UTF-8, and with and without one in UTF-16.
-    fn encodings(text: &str) -> [Vec<u8>; 5] {
+    /// With a byte order mark, in UTF-16 and in UTF-8.
+    fn encodings(text: &str) -> [Vec<u8>; 3] {
         let marked = format!("\u{feff}{text}");
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             text.encode_utf16().flat_map(bytes).collect()
         };
-        [
-            utf16(&marked, u16::to_le_bytes),
-            utf16(&marked, u16::to_be_bytes),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
-            marked.into_bytes(),
-        ]
+        [utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into_bytes()]
     }
 
     #[test]
@@ -268,14 +255,6 @@ mod tests {
         let expected = Pairs::from([("key".to_owned(), "pä€ €𝄞".to_owned())]);
         for file in encodings("key=pä€ \\€\\\r\n  𝄞\r\n") {
             assert_eq!(parse(&file), Ok(expected.clone()), "{file:?}");
-        }
-    }
-
-    #[test]
-    fn invalid_utf16_is_rejected() {
-        let utf32 = b"\xff\xfe\0\0k\0\0\0";
-        for file in [&b"\xff\xfek\0=\0v"[..], b"\xff\xfek\0\0\xd8", utf32] {
-            assert_eq!(parse(file), Err(PropertiesError::Encoding("UTF-16")), "{file:?}");
         }
     }
 
@@ -295,6 +274,13 @@ mod tests {
         #[test]
         fn arbitrary_bytes_do_not_panic(file in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = parse(&file);
+        }
+
+        #[test]
+        fn escaped_pairs_round_trip(key in "(?s)[ =:#!\\\\]?.{0,9}", value in "(?s) ?.{0,9} ?") {
+            let file = format!("{}={}\n", escape(&key, true), escape(&value, false));
+            prop_assert!(file.is_ascii());
+            prop_assert_eq!(parse(file.as_bytes()), Ok(Pairs::from([(key, value)])));
         }
 
         #[test]

@@ -226,17 +226,20 @@ fn suspicious_value(name: &str, value: &str) -> Option<String> {
         "includes its quotes"
     } else if !is_secret && (value.contains(" #") || value.contains("\t#")) {
         "includes the text after #: a comment needs its own line"
-    } else if is_misread_utf8(value) {
-        "looks like UTF-8 but is read as ISO-8859-1: use \\uXXXX escapes or a byte order mark"
     } else {
-        return None;
+        return encoding_warning(name, value);
     };
     Some(format!("the value of {name:?} {problem}"))
 }
 
-fn is_misread_utf8(value: &str) -> bool {
-    let bytes: Option<Vec<u8>> = value.chars().map(|it| u8::try_from(it).ok()).collect();
-    !value.is_ascii() && bytes.is_some_and(|bytes| str::from_utf8(&bytes).is_ok())
+/// Such a value is used as Java reads it, which is rarely what its author meant.
+pub fn encoding_warning(name: &str, value: &str) -> Option<String> {
+    crate::text::misread_utf8(value).map(|_| {
+        format!(
+            "the value of {name:?} looks like UTF-8 but is read as ISO-8859-1: use \\uXXXX escapes \
+             or a byte order mark"
+        )
+    })
 }
 
 /// A key without a value may be a secret whose previous line lacks its backslash.

@@ -33,7 +33,7 @@ pub(crate) fn read(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
     parse(file, &text_of(file)?, warn)
 }
 
-/// The same with the placeholders of config providers replaced.
+/// The settings of a properties file, with the placeholders of config providers replaced.
 pub(crate) fn read_resolved(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
     resolve(&read(file, warn)?, warn)
 }
@@ -42,7 +42,7 @@ pub(crate) fn read_resolved(file: &Path, warn: Warn<'_>) -> Result<Pairs, String
 fn text_of(file: &Path) -> Result<String, String> {
     let shown = file.display();
     let bytes = std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    properties::decode(&bytes).map_err(|error| format!("{shown}: {error}"))
+    config::text::from_latin1(&bytes).map_err(|error| format!("{shown}: {error}"))
 }
 
 fn parse(file: &Path, text: &str, warn: Warn<'_>) -> Result<Pairs, String> {

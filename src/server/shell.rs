@@ -2,7 +2,6 @@
 
 mod commands;
 mod files;
-mod words;
 
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read, Write};
 
@@ -32,8 +31,7 @@ pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
         let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
         let mut input: Box<dyn BufRead> = match is_interactive {
             true => Box::new(io::stdin().lock()),
-            false => text_file::decode_stream(io::stdin().lock())
-                .map_err(|error| format!("cannot read standard input: {error}"))?,
+            false => Box::new(io::BufReader::new(text_file::decode_stream(io::stdin()))),
         };
         return run_repl(&mut shell, &mut input, &mut out, is_interactive);
     }
@@ -60,9 +58,9 @@ fn run_repl(
             // Ends the prompt's line.
             return ignore_broken_pipe(if is_interactive { writeln!(out) } else { Ok(()) });
         };
-        let result = match words::split(&line) {
-            Err(message) => writeln!(out, "{message}").map(|()| false),
-            Ok(words) => shell.run(&words, out),
+        let result = match shlex::split(&line) {
+            None => writeln!(out, "close the quote, or remove the final backslash").map(|()| false),
+            Some(words) => shell.run(&words, out),
         };
         match result.and_then(|should_exit| out.flush().map(|()| should_exit)) {
             Ok(false) => {}
@@ -73,13 +71,14 @@ fn run_repl(
 }
 
 fn next_line(input: &mut impl BufRead) -> Result<Option<String>, String> {
+    let unreadable = |error| format!("cannot read standard input: {error}");
     let mut line = Vec::new();
     let read = input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-    read.map_err(|error| format!("cannot read standard input: {error}"))?;
+    read.map_err(unreadable)?;
     if line.len() as u64 == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
         return Err(format!("a line has more than {LINE_BYTES_MAX} bytes; give shorter commands"));
     }
-    Ok((!line.is_empty()).then(|| String::from_utf8_lossy(&line).into_owned()))
+    (!line.is_empty()).then(|| text_file::decode(&line).map_err(unreadable)).transpose()
 }
 
 fn ignore_broken_pipe(result: io::Result<()>) -> Result<(), String> {
@@ -132,12 +131,18 @@ mod tests {
     }
 
     #[test]
+    fn quotes_and_escapes_group_words() {
+        let output = shell_output("pwd a\\ b \"c d\"'e' # comment\r\n");
+        assert!(output.starts_with("unrecognized arguments: 'a b c de'"), "{output}");
+    }
+
+    #[test]
     fn usage_errors_do_not_end_the_shell() {
         for (line, expected) in [
             ("foo", "invalid choice: 'foo' (choose from 'cat', 'cd', 'exit'"),
             ("cat", "too few arguments: cat needs a path"),
             ("pwd x y", "unrecognized arguments: 'x y'"),
-            ("cat 'x", "close the quote: '"),
+            ("cat 'x", "close the quote"),
         ] {
             let output = shell_output(&format!("{line}\npwd"));
             assert!(output.starts_with(expected) && output.ends_with("\n/\n"), "{output}");

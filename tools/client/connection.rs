@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
-use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,7 @@ use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, EncodeError, Encoded, ErrorCode, Message,
     Request, RequestHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
-use sasl::{ClientLogin, ClientMechanism, LoginStep};
+use sasl::{ClientLogin, LoginStep};
 
 use crate::error::{Error, ErrorKind, Result, succeeded};
 use crate::frame::{check_correlation, read_body, read_header, read_response, response_length};
@@ -59,22 +58,6 @@ impl Client {
 
     /// Connects to `HOST:PORT`, negotiates versions and authenticates.
     pub fn open(address: &str, settings: &ClientSettings) -> Result<Self> {
-        let open = |mechanism| Self::open_with(address, settings, mechanism);
-        let Some(utf8) = &settings.utf8_login else { return open(settings.sasl()) };
-        if !utf8.is_accepted.load(Ordering::Relaxed) {
-            match open(settings.sasl()) {
-                Err(error) if error.kind() == ErrorKind::Authentication => {}
-                result => return result,
-            }
-        }
-        open(Some(&*utf8.mechanism)).inspect(|_| utf8.is_accepted.store(true, Ordering::Relaxed))
-    }
-
-    fn open_with(
-        address: &str,
-        settings: &ClientSettings,
-        mechanism: Option<&dyn ClientMechanism>,
-    ) -> Result<Self> {
         let mut client = Self::open_transport(address, settings)?;
         client.negotiate().map_err(|error| {
             let hint = match error.kind() {
@@ -83,7 +66,7 @@ impl Client {
             };
             error.hint(hint)
         })?;
-        if let Some(mechanism) = mechanism {
+        if let Some(mechanism) = settings.sasl() {
             let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
             let result = client.authenticate(login, Instant::now() + settings.timeout());
             result.map_err(|error| error.context("SASL authentication failed"))?;

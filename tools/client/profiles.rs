@@ -10,10 +10,10 @@ use std::path::{self, Path, PathBuf};
 
 use base::SortedSet;
 use config::Pairs;
+use config::properties::escape;
 
 use crate::error::{Error, Result, fatal};
 use crate::librdkafka::{LITERAL_KEYS, SYSTEM_AUTHORITIES};
-use crate::properties::misread_utf8;
 use crate::text::read_text;
 
 const EXTENSION: &str = ".properties";
@@ -94,11 +94,8 @@ impl Profiles {
             // Only Java's syntax has the colon, so escapes always apply after it.
             let separator = if LITERAL_KEYS.contains(&key.as_str()) { ':' } else { '=' };
             let absolute = is_path.then(|| absolute(value.trim())).flatten();
-            format!(
-                "{}{separator}{}\n",
-                escaped(key, " =:#!"),
-                escaped(absolute.as_ref().unwrap_or(value), "")
-            )
+            let value = escape(absolute.as_ref().unwrap_or(value), false);
+            format!("{}{separator}{value}\n", escape(key, true))
         };
         replace(&self.path(name)?, &String::from_iter(properties.iter().map(line)))
     }
@@ -124,20 +121,7 @@ fn is_valid(name: &str) -> bool {
 }
 
 fn absolute(path: &str) -> Option<String> {
-    let intended = misread_utf8(path).filter(|_| !Path::new(path).exists());
-    path::absolute(intended.as_deref().unwrap_or(path)).ok()?.into_os_string().into_string().ok()
-}
-
-/// In ASCII, which every reader of properties decodes alike.
-fn escaped(text: &str, special: &str) -> String {
-    let escape = |(index, unit): (usize, u16)| match u8::try_from(unit).map(char::from) {
-        Ok(it) if it == '\\' || special.contains(it) || (index, it) == (0, ' ') => {
-            format!("\\{it}")
-        }
-        Ok(it @ ' '..='~') => it.to_string(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    text.encode_utf16().enumerate().map(escape).collect()
+    path::absolute(path).ok()?.into_os_string().into_string().ok()
 }
 
 /// Only the user can read the file, and no reader sees a part of it.

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use config::Pairs;
+use config::text::misread_utf8;
 use login::providers::{self, Environment};
 
 use crate::error::{Error, Result, fatal};
@@ -15,7 +16,6 @@ use crate::transport::ClientSettings;
 /// The key of the brokers' addresses.
 pub const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const PROVIDERS: &str = "config.providers";
-const JAAS_CONFIG: &str = "sasl.jaas.config";
 /// The prefixes of the keys that become [`ClientSettings`].
 const SETTINGS: [&str; 4] = ["security.protocol", "ssl.", "sasl.", "client.id"];
 
@@ -29,11 +29,10 @@ pub(crate) struct PropertiesFile {
 /// The entries of a properties file, with their placeholders.
 pub fn read_properties(path: &Path) -> Result<Pairs> {
     let bytes = text_file::read_bytes(path).map_err(|error| cannot("read", path, &error))?;
-    let entries = config::properties::decode(&bytes).and_then(|text| {
-        let lines = text.split_inclusive(['\r', '\n']);
-        let lines = lines.map(|line| escaped_literal(line).unwrap_or_else(|| line.to_owned()));
-        config::properties::entries(&String::from_iter(lines))
-    });
+    let text = config::text::from_latin1(&bytes).map_err(|error| cannot("read", path, &error))?;
+    let lines = text.split_inclusive(['\r', '\n']);
+    let lines = lines.map(|line| escaped_literal(line).unwrap_or_else(|| line.to_owned()));
+    let entries = config::properties::entries(&String::from_iter(lines));
     let mut pairs = Pairs::from_iter(entries.map_err(|error| cannot("parse", path, &error))?);
     if let Some(list) = pairs.remove(BROKER_LIST) {
         pairs.entry(BOOTSTRAP_SERVERS.to_owned()).or_insert(list);
@@ -57,39 +56,21 @@ impl ClientSettings {
 }
 
 impl PropertiesFile {
-    /// As in Java, a file without a byte order mark is ISO-8859-1. It is read again as UTF-8 if a
-    /// path or a store's password then fails. Only a broker can reject a SASL password, so the
-    /// settings keep both readings of that.
+    /// As in Java, a file without a byte order mark is ISO-8859-1.
     pub(crate) fn load(path: &Path, warn: fn(&str)) -> Result<Self> {
         let pairs = read_properties(path)?;
-        let as_utf8 = |value: &String| misread_utf8(value).unwrap_or_else(|| value.clone());
-        let reread = Pairs::from_iter(pairs.iter().map(|(key, it)| (key.clone(), as_utf8(it))));
-        let file = match Self::new(&pairs, environment) {
-            Ok(file) => Ok(file.with_utf8_login(&pairs)),
-            Err(_) if reread != pairs => Self::new(&reread, environment),
-            Err(error) => Err(error),
-        };
-        let file = file.map_err(|error| cannot("use", path, &error))?;
+        // These come first, because they explain why a path or a password then fails.
+        let settings = pairs.iter().filter(|(key, _)| is_setting(key));
+        for warning in settings.filter_map(|(key, value)| config::encoding_warning(key, value)) {
+            warn(&format!("Warning: {}: {warning}", path.display()));
+        }
+        let file = Self::new(&pairs, environment).map_err(|error| cannot("use", path, &error))?;
         file.warnings.iter().for_each(|warning| warn(warning));
         Ok(file)
     }
 
-    fn with_utf8_login(self, pairs: &Pairs) -> Self {
-        let login = pairs.get(JAAS_CONFIG).filter(|it| !it.is_ascii());
-        let Some(login) = login.and_then(|it| misread_utf8(it)) else { return self };
-        let mut pairs = pairs.clone();
-        pairs.insert(JAAS_CONFIG.to_owned(), login);
-        match Self::new(&pairs, environment) {
-            Ok(utf8) => Self { settings: self.settings.with_utf8_login(utf8.settings), ..self },
-            Err(_) => self,
-        }
-    }
-
     /// Kafka's clients would send a placeholder that their providers cannot resolve as a password.
     fn new(pairs: &Pairs, environment: Environment) -> Result<Self> {
-        let is_setting = |key: &str| {
-            SETTINGS.iter().chain(&librdkafka::PREFIXES).any(|prefix| key.starts_with(prefix))
-        };
         let (mut unresolved, mut warnings) = (None, Vec::new());
         let resolved = providers::resolve(pairs, environment, |key, cause| {
             if is_setting(key) {
@@ -112,17 +93,15 @@ impl PropertiesFile {
     }
 }
 
+fn is_setting(key: &str) -> bool {
+    SETTINGS.iter().chain(&librdkafka::PREFIXES).any(|prefix| key.starts_with(prefix))
+}
+
 /// A line in Java's syntax, if it has one of the credentials that kcat reads as plain UTF-8.
 fn escaped_literal(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=').filter(|it| LITERAL_KEYS.contains(&it.0.trim()))?;
     let value = value.trim_ascii().replace('\\', "\\\\");
     Some(format!("{key}={}\n", misread_utf8(&value).unwrap_or(value)))
-}
-
-/// The intended text, if `value` is UTF-8 that was read as ISO-8859-1.
-pub(crate) fn misread_utf8(value: &str) -> Option<String> {
-    let bytes = value.chars().map(|it| u8::try_from(it).ok()).collect::<Option<Vec<u8>>>()?;
-    String::from_utf8(bytes).ok()
 }
 
 pub(crate) fn environment(name: &str) -> Option<String> {
@@ -162,12 +141,21 @@ mod tests {
     }
 
     #[test]
-    fn a_path_in_utf8_is_found() {
+    #[allow(clippy::disallowed_types, reason = "the callback cannot capture a list")]
+    fn a_path_in_utf8_needs_a_byte_order_mark_and_a_warning_says_so() {
+        static WARNINGS: std::sync::Mutex<String> = std::sync::Mutex::new(String::new());
+        let warn = |text: &str| WARNINGS.lock().unwrap().push_str(text);
         let directory = tempfile::tempdir().unwrap();
         let (root, path) = (directory.path().display(), directory.path().join("client"));
         std::fs::write(format!("{root}/é"), "id=found").unwrap();
-        let providers = ENV.replace("EnvVar", "File");
-        std::fs::write(&path, format!("{providers}client.id=${{env:{root}/é:id}}")).unwrap();
-        assert_eq!(ClientSettings::from_file(&path, |_| {}).unwrap().client_id(), Some("found"));
+        let text = format!("{}client.id=${{env:{root}/é:id}}", ENV.replace("EnvVar", "File"));
+
+        std::fs::write(&path, format!("\u{feff}{text}")).unwrap();
+        assert_eq!(ClientSettings::from_file(&path, warn).unwrap().client_id(), Some("found"));
+        assert_eq!(*WARNINGS.lock().unwrap(), "");
+
+        std::fs::write(&path, text).unwrap();
+        assert!(ClientSettings::from_file(&path, warn).is_err());
+        assert!(WARNINGS.lock().unwrap().contains("\"client.id\" looks like UTF-8"));
     }
 }

@@ -3,7 +3,6 @@
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use config::Pairs;
@@ -24,14 +23,6 @@ pub struct ClientSettings {
     client_id: Option<String>,
     timeout: Option<Duration>,
     pub(crate) is_strict: bool,
-    pub(crate) utf8_login: Option<Arc<Utf8Login>>,
-}
-
-/// The credentials of a properties file as UTF-8, if they differ from those in ISO-8859-1.
-pub(crate) struct Utf8Login {
-    pub(crate) mechanism: Arc<dyn ClientMechanism>,
-    /// Once a broker has accepted them, the others are no longer tried.
-    pub(crate) is_accepted: AtomicBool,
 }
 
 impl ClientSettings {
@@ -89,12 +80,6 @@ impl ClientSettings {
             (Some(_), None) => "SASL_PLAINTEXT",
             (Some(_), Some(_)) => "SASL_SSL",
         }
-    }
-
-    /// Falls back to the credentials of `utf8` if a broker rejects these.
-    pub(crate) fn with_utf8_login(self, utf8: Self) -> Self {
-        let login = |mechanism| Arc::new(Utf8Login { mechanism, is_accepted: false.into() });
-        Self { utf8_login: utf8.sasl.map(login), ..self }
     }
 
     /// The trust and key stores, if the protocol has TLS.

@@ -164,17 +164,18 @@ fn alter(
 /// A password is never an argument, which other users of the machine could read.
 fn read_password() -> Result<String> {
     let failed = |error: io::Error| fatal(format!("cannot read the password: {error}"));
-    let mut password = String::new();
-    if io::stdin().is_terminal() {
-        password = rpassword::prompt_password("Password: ").map_err(failed)?;
+    let password = if io::stdin().is_terminal() {
+        let password = rpassword::prompt_password("Password: ").map_err(failed)?;
         if password != rpassword::prompt_password("Repeat the password: ").map_err(failed)? {
             return Err(fatal("the passwords differ"));
         }
+        password
     } else {
-        let input = text_file::decode_stream(io::stdin().lock()).map_err(failed)?;
-        input.take(PASSWORD_BYTES_MAX as u64 + 2).read_line(&mut password).map_err(failed)?;
-        password.truncate(password.trim_end_matches(['\r', '\n']).len());
-    }
+        let input = text_file::decode_stream(io::stdin()).take(PASSWORD_BYTES_MAX as u64 + 2);
+        let mut line = Vec::new();
+        io::BufReader::new(input).read_until(b'\n', &mut line).map_err(failed)?;
+        text_file::decode(&line).map_err(failed)?.trim_end_matches('\n').to_owned()
+    };
     if password.trim() != password {
         terminal::note("Warning: the password starts or ends with a space, which is part of it");
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use config::Pairs;
+use config::properties::escape;
 use httpd::Reservation;
 
 /// The kernel releases the ports of a killed process a moment after it has exited.
@@ -119,22 +120,11 @@ pub(super) fn check_overrides(overrides: &Pairs) -> Result<(), String> {
 
 /// The text of a properties file with these settings.
 pub(super) fn properties(pairs: &Pairs) -> String {
-    let mut text =
-        "# Rewritten at every start of `corelane dev`: change it with --set.\n".to_owned();
-    text.extend(
-        pairs
-            .iter()
-            .map(|(key, value)| format!("{}={}\n", escaped(key, b"\\=:#!"), escaped(value, b"\\"))),
-    );
-    text
-}
-
-fn escaped(text: &str, special: &[u8]) -> String {
-    let escape = |unit: u16| match u8::try_from(unit) {
-        Ok(byte) if byte.is_ascii_graphic() && !special.contains(&byte) => char::from(byte).into(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    text.encode_utf16().map::<String, _>(escape).collect()
+    let header = "# Rewritten at every start of `corelane dev`: change it with --set.\n";
+    let lines = pairs
+        .iter()
+        .map(|(key, value)| format!("{}={}\n", escape(key, true), escape(value, false)));
+    header.to_owned() + &String::from_iter(lines)
 }
 
 fn reserve(port: u16) -> std::io::Result<Reservation> {

@@ -8,7 +8,6 @@ use client::Result;
 use memchr::memmem::Finder;
 use records::{NewRecord, RecordHeader};
 use serde_json::Value;
-use text_file::UTF8_MARK;
 
 use super::batcher::Batcher;
 use super::lines::read_lines;
@@ -126,7 +125,8 @@ impl<'a> Parser<'a> {
     }
 
     fn parse_json(&mut self, line: &[u8], now_ms: i64, emit: Emit<'_>) -> Result<()> {
-        let line = line.strip_prefix(UTF8_MARK).unwrap_or(line).trim_ascii();
+        // Each of several concatenated files can begin with a byte order mark.
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
         if line.is_empty() {
             return Ok(());
         }

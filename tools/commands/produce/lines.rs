@@ -1,12 +1,13 @@
 //! Splits standard input into lines, and sends the open batches when it pauses.
 
-use std::io::{self, BufRead, Read};
+use std::fs::File;
+use std::io::ErrorKind::{Interrupted, WouldBlock};
+use std::io::{self, Read};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use client::Result;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, fstat};
-use text_file::UTF8_MARK;
 
 use super::batcher::Batcher;
 use crate::error::fatal;
@@ -24,12 +25,16 @@ type OnLine<'a> = &'a mut dyn FnMut(&mut Batcher, &[u8], i64) -> Result<()>;
 
 /// A file or JSON may start with a byte order mark. Other input from a pipe is not decoded.
 pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'_>) -> Result<()> {
-    let (stdin, mut line_end) = (io::stdin(), b'\n');
+    let stdin = io::stdin();
     let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
     let mut pauses = Duration::ZERO;
-    let is_file =
-        fstat(&stdin).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::RegularFile);
-    let mut may_have_mark = is_json || is_file;
+    // The buffer of `Stdin` would hide input from `poll`.
+    let unbuffered = File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?);
+    let is_file = unbuffered.metadata().is_ok_and(|it| it.is_file());
+    let mut input: Box<dyn Read> = match is_json || is_file {
+        true => Box::new(text_file::decode_stream(unbuffered)),
+        false => Box::new(unbuffered),
+    };
     loop {
         let mut readable = [PollFd::new(&stdin, PollFlags::IN)];
         let started = Instant::now();
@@ -41,31 +46,23 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
             let _ = poll(&mut readable, None);
             pauses = Duration::ZERO;
         }
-        let count = rustix::io::retry_on_intr(|| rustix::io::read(&stdin, &mut buffer[filled..]))
-            .map_err(unreadable)?;
+        let count = match input.read(&mut buffer[filled..]) {
+            Err(error) if matches!(error.kind(), Interrupted | WouldBlock) => continue,
+            count => count.map_err(unreadable)?,
+        };
+        if count == 0 {
+            check_last_line(&buffer[..filled], is_file && number == 0)?;
+        }
         let now_ms = parse::now_ms();
         let mut append = |line: &[u8]| {
             number += 1;
             on_line(batcher, line, now_ms).map_err(|error| error.context(format!("line {number}")))
         };
         if count == 0 {
-            if !is_json && has_only_carriage_returns(&buffer[..filled]) {
-                terminal::note("Warning: the last record has carriage returns, which were kept.");
-            }
             return if filled == 0 { Ok(()) } else { append(&buffer[..filled]) };
         }
-        let first = if std::mem::take(&mut may_have_mark) { &buffer[..count] } else { &[] };
-        if text_file::has_utf16_mark(first) {
-            let mut text =
-                text_file::decode_stream(first.chain(stdin.lock())).map_err(unreadable)?;
-            let line_end = line_end_of(text.fill_buf().map_err(unreadable)?, is_json, &|| false);
-            return text.split(line_end).try_for_each(|line| append(&line.map_err(unreadable)?));
-        }
-        if is_file && !first.is_empty() {
-            line_end = line_end_of(first, is_json, &|| has_line_feed(&stdin));
-        }
-        let mut start = if first.starts_with(UTF8_MARK) { UTF8_MARK.len() } else { 0 };
-        for newline in memchr::memchr_iter(line_end, &buffer[filled..filled + count]) {
+        let mut start = 0;
+        for newline in memchr::memchr_iter(b'\n', &buffer[filled..filled + count]) {
             append(&buffer[start..filled + newline])?;
             start = filled + newline + 1;
         }
@@ -79,33 +76,19 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
     }
 }
 
-/// The byte that ends the lines of a file with this beginning. A carriage return does only in text
-/// without any line feed, because it may also be a part of a binary record or of a JSON document.
-fn line_end_of(start: &[u8], is_json: bool, has_line_feed: &dyn Fn() -> bool) -> u8 {
-    let is_text = || start.iter().all(|it| !it.is_ascii_control() || b"\r\t".contains(it));
-    let ends_objects = || !is_json || memchr::memmem::find(start, b"}\r{").is_some();
-    if !has_only_carriage_returns(start) || !is_text() || !ends_objects() || has_line_feed() {
-        return b'\n';
+/// Takes what follows the last line feed. A text file with only carriage returns would become one
+/// record, but these may also be a part of a binary record.
+fn check_last_line(line: &[u8], is_whole_file: bool) -> Result<()> {
+    if !line.trim_ascii_end().contains(&b'\r') {
+        return Ok(());
     }
-    terminal::note("Note: the file has no line feed, so each carriage return ends a record.");
-    b'\r'
-}
-
-/// Searches a file without moving its position. One that cannot be read may have a line feed.
-fn has_line_feed(file: &io::Stdin) -> bool {
-    let (mut buffer, mut position) = (vec![0; READ_BYTES], 0);
-    loop {
-        match rustix::io::pread(file, &mut buffer[..], position) {
-            Ok(0) => return false,
-            Ok(count) if !buffer[..count].contains(&b'\n') => position += count as u64,
-            _ => return true,
-        }
+    if is_whole_file && line.iter().all(|it| !it.is_ascii_control() || b"\r\t".contains(it)) {
+        return Err(fatal(
+            "the file has carriage returns but no line feed; convert it with `tr '\\r' '\\n'`",
+        ));
     }
-}
-
-/// A final one does not count, because a line feed may follow it.
-fn has_only_carriage_returns(text: &[u8]) -> bool {
-    !text.contains(&b'\n') && text.split_last().is_some_and(|(_, rest)| rest.contains(&b'\r'))
+    terminal::note("Warning: the last record has carriage returns, which were kept.");
+    Ok(())
 }
 
 fn unreadable(error: impl std::fmt::Display) -> client::Error {
@@ -117,17 +100,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn carriage_returns_end_lines_only_in_text_without_line_feeds() {
-        for (start, is_json, has_line_feed, expected) in [
-            ("a\rb", false, false, b'\r'),
-            ("a\rb", false, true, b'\n'),
-            ("a\r", false, false, b'\n'),
-            ("\x08\r\x12a", false, false, b'\n'),
-            ("{}\r{}", true, false, b'\r'),
-            ("{\r}", true, false, b'\n'),
+    fn only_a_text_file_without_line_feeds_is_refused_for_its_carriage_returns() {
+        for (line, is_whole_file, is_accepted) in [
+            ("a\rb", true, false),
+            ("{}\r{}\r", true, false),
+            ("a\rb", false, true),
+            ("a\r", true, true),
+            ("\x08\r\x12a", true, true),
         ] {
-            let found = line_end_of(start.as_bytes(), is_json, &|| has_line_feed);
-            assert_eq!(found, expected, "{start:?}");
+            let result = check_last_line(line.as_bytes(), is_whole_file);
+            assert_eq!(result.is_ok(), is_accepted, "{line:?}");
         }
     }
 }

@@ -63,13 +63,13 @@ pub(super) fn files_and_providers(it: &Fixture) {
         login("${env:MISSING}").fails().says("the variable MISSING is not set");
     }
     it.ok("consume notes -e --fields key,value").prints("k\tä\nk\tb\nk\tä\nk\tb");
-    // Without a byte order mark, the password is tried as Java reads it, and then as UTF-8.
+    // Without a byte order mark, the password is sent as Java reads it, and a warning says so.
     let unmarked = it.files.write("carol", &client_properties(&it.files, "carol", "pä55"));
     let list = format!("topic list --command-config {unmarked}");
-    for password in ["pä55\n", "p\u{c3}\u{a4}55\n"] {
-        it.run("user create carol --replace", password).ok();
-        await_that("the brokers have the password", || it.run(&list, "").status.success());
-    }
+    it.run(&list, "").fails().says("authentication failed").says("looks like UTF-8");
+    it.run("user create carol --replace", "p\u{c3}\u{a4}55\n").ok();
+    await_that("the brokers have the password", || it.run(&list, "").status.success());
+    it.run("user create carol --replace", "p\0w\0\n\0").fails().says("UTF-16");
     it.run("user create carol --replace", "pä55 \n").ok().says("ends with a space");
     await_that("the login fails", || it.run(&list, "").stderr.contains("authentication failed"));
     it.run("user create carol -m SCRAM-SHA-512", "unused\n")

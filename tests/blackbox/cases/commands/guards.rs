@@ -72,9 +72,11 @@ fn produce_reports_what_it_does_not_copy() {
 
     it.ok("topic create lines -p 1");
     let path = it.cluster.node(1).path("input");
-    std::fs::write(&path, "k:a\rk:b\r\r").unwrap();
     let mut shell = it.with_environment(std::process::Command::new("sh"));
-    shell.args(["-c", r#""$0" produce lines -K : < "$1""#]).arg(blackbox::corelane()).arg(path);
+    shell.args(["-c", r#""$0" produce lines -K : < "$1""#]).arg(blackbox::corelane()).arg(&path);
+    std::fs::write(&path, "k:a\rk:b\r\r").unwrap();
+    Running::start(&mut shell).finish().fails().says("carriage returns but no line feed");
+    std::fs::write(&path, "k:a\r\nk:b\r\n\r\n").unwrap();
     Running::start(&mut shell).finish().ok();
     it.run("produce lines", "c\rd").ok().says("carriage returns");
     assert_eq!(it.client.read_values("lines", 0), ["a", "b", "c\rd"]);
