@@ -25,17 +25,16 @@ use shard_messages::{
 use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Milestone, Slot, Waiter};
-use super::append::{ClientBatch, LeaderAppender};
-use super::append_backlog::{self, AppendBacklog};
+use super::append::ClientBatch;
+use super::append_backlog;
 use super::blocker::Blocker;
 use super::census::Census;
 use super::coordinator_feed::{CoordinatorFeed, PartitionEvent};
 use super::deferred::{Deferred, Retry};
-use super::diversion::{Diversion, Origin};
+use super::diversion::Origin;
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
-use super::held_batches::HeldBatches;
 use super::isr::IsrChanges;
 use super::log_reports;
 use super::lookups::Lookups;
@@ -46,9 +45,9 @@ use super::read::{Reader, needs_no_files};
 use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::tier_feed::TierFeed;
-use super::verifier::Verifier;
 use super::vitals::ReplicaHealthCheck;
 use super::waiters::Waiters;
+use super::waiting_batches::WaitingBatches;
 use super::weak_writes::WeakWriters;
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -68,17 +67,13 @@ use wake_ups::LogChange;
 pub struct ReplicaManager {
     storage: LogManager,
     partitions: Partitions,
-    backlog: AppendBacklog,
-    verifier: Verifier,
-    appender: LeaderAppender,
+    waiting: WaitingBatches,
     reader: Reader,
     operations: Operations,
     produces: ProducePurgatory,
     fetches: FetchPurgatory,
     subscriptions: Subscriptions,
     deferred: Deferred,
-    diversion: Diversion,
-    held: HeldBatches,
     weak: WeakWriters,
     expiry: Expiry,
     isr_changes: IsrChanges,
@@ -103,17 +98,13 @@ impl ReplicaManager {
         Self {
             storage: LogManager::new(setup, random),
             partitions: Partitions::default(),
-            backlog: AppendBacklog::default(),
-            verifier: Verifier::new(setup.tuning),
-            appender: LeaderAppender::new(setup),
+            waiting: WaitingBatches::new(setup),
             reader: Reader::new(setup),
             operations: Operations::default(),
             produces: ProducePurgatory::default(),
             fetches: FetchPurgatory::default(),
             subscriptions: Subscriptions::default(),
             deferred: Deferred::default(),
-            diversion: Diversion::default(),
-            held: HeldBatches::default(),
             weak: WeakWriters::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
@@ -158,7 +149,7 @@ impl ReplicaManager {
                 self.storage.on_journal_notice(cx, directory);
                 self.apply_log_updates(cx);
             }
-            Request::Validate(assignment) => self.appender.worker.add(assignment),
+            Request::Validate(assignment) => self.waiting.appender.worker.add(assignment),
             // These only cause a turn.
             Request::RemoteRead | Request::Validated => {}
             other => base::unexpected(&other),
@@ -200,7 +191,7 @@ impl ReplicaManager {
         self.run_operations(cx, slice);
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
-        self.verifier.on_time(cx, &mut self.produces);
+        self.waiting.verifier.on_time(cx, &mut self.produces);
         if let Some(from) = self.lag_scan {
             self.continue_lag_scan(cx, from);
         }
@@ -213,12 +204,12 @@ impl ReplicaManager {
             self.advance_moves(cx);
         }
         self.operations.end_of_turn();
-        if !self.backlog.is_empty() {
-            let weight = self.backlog.take_slice_weight(cx.setup.tuning);
+        if !self.waiting.backlog.is_empty() {
+            let weight = self.waiting.backlog.take_slice_weight(cx.setup.tuning);
             self.append_from_backlog(cx, weight);
         }
         let logs = self.storage.logs_mut();
-        self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
+        self.waiting.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
         self.storage.advance_searches(cx);
         self.apply_log_updates(cx);
         self.storage.flush(cx);
@@ -227,7 +218,9 @@ impl ReplicaManager {
             self.fetches.complete_woken(
                 cx,
                 (&mut self.reader, logs, &self.partitions),
-                |home, it| self.diversion.blocks_fetch(home, it.partitions.iter().map(|it| it.key)),
+                |home, it| {
+                    self.waiting.diversion.blocks_fetch(home, it.partitions.iter().map(|it| it.key))
+                },
                 |cx, fetch, on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch)),
             );
         }
@@ -243,11 +236,9 @@ impl ReplicaManager {
     /// Whether the next turn has work even if no event arrives.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.appender.has_work()
-            || !self.backlog.is_empty()
+        self.waiting.has_work()
             || self.storage.has_work()
             || self.operations.has_backlog()
-            || self.verifier.has_requests()
             || self.fetches.has_woken()
             || self.subscriptions.has_woken()
             || self.share_feed.has_changes()
@@ -256,7 +247,9 @@ impl ReplicaManager {
     /// Whether there is something for the coordinators, transactions or share groups to take.
     #[inline]
     pub fn has_coordinator_work(&self) -> bool {
-        self.feed.has_events() || self.verifier.has_requests() || self.share_feed.has_changes()
+        self.feed.has_events()
+            || self.waiting.verifier.has_requests()
+            || self.share_feed.has_changes()
     }
 
     #[inline]
@@ -265,8 +258,7 @@ impl ReplicaManager {
             self.storage.next_timer(),
             self.fetches.next_deadline(),
             self.expiry.next_sweep(),
-            self.verifier.next_timer(),
-            self.appender.next_timer(),
+            self.waiting.next_timer(),
             self.lag_scan.map(|_| Instant::ZERO),
         ];
         Instant::earliest(timers)
@@ -312,8 +304,8 @@ impl ReplicaManager {
     }
 
     #[cfg(test)]
-    pub(super) fn appender(&self) -> &LeaderAppender {
-        &self.appender
+    pub(super) fn appender(&self) -> &super::append::LeaderAppender {
+        &self.waiting.appender
     }
 
     #[cfg(test)]
@@ -332,9 +324,9 @@ impl ReplicaManager {
         let weight = append.partitions.iter().map(append_backlog::weight).sum();
         for (index, part) in append.partitions.drain(..).enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
-            if self.diversion.concerns(batch.part.key) {
+            if self.waiting.diversion.concerns(batch.part.key) {
                 self.divert_append(cx, from, batch);
-            } else if let Some(batch) = self.backlog.admit(batch, weight, cx.setup.tuning) {
+            } else if let Some(batch) = self.waiting.backlog.admit(batch, weight, cx.setup.tuning) {
                 self.verify_and_append(cx, batch);
             }
         }
@@ -344,7 +336,7 @@ impl ReplicaManager {
     #[cold]
     fn append_from_backlog(&mut self, cx: &mut Context<'_>, mut weight: usize) {
         while weight > 0
-            && let Some(batch) = self.backlog.pop()
+            && let Some(batch) = self.waiting.backlog.pop()
         {
             weight = weight.saturating_sub(append_backlog::weight(&batch.part));
             self.verify_and_append(cx, batch);
@@ -356,13 +348,13 @@ impl ReplicaManager {
         let (logs, produces) = (self.storage.logs(), &mut self.produces);
         let token = match self.partitions.leader(logs, batch.part.key) {
             Ok(token) => token,
-            Err(error) => return self.hold_or_reject(cx, batch, error),
+            Err(error) => return self.waiting.held.hold_or_reject(cx, produces, batch, error),
         };
         if batch.part.transaction.is_none() {
             return self.append_batch(cx, token, batch);
         }
         let guards = self.partitions.guards_mut();
-        if let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch) {
+        if let Some(batch) = self.waiting.verifier.admit(cx, logs, guards, produces, token, batch) {
             self.append_batch(cx, token, batch);
         }
     }
@@ -375,7 +367,8 @@ impl ReplicaManager {
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
         let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
         logs[token].guard_expiry(cx.expiry_guard());
-        let state = self.appender.append(cx.now, logs, partitions, rejections, token, batch);
+        let state =
+            self.waiting.appender.append(cx.now, logs, partitions, rejections, token, batch);
         self.produces.update(cx, slot, state);
     }
 
@@ -389,7 +382,8 @@ impl ReplicaManager {
     ) {
         let (parts, is_follower) =
             (params.partitions.iter().copied(), params.mode.follower.is_some());
-        let moved = self.diversion.blocks_fetch(from.shard, parts.clone().map(|part| part.key));
+        let moved =
+            self.waiting.diversion.blocks_fetch(from.shard, parts.clone().map(|part| part.key));
         if let Some(on) =
             moved.or_else(|| self.await_logs(awaited_by_fetch(self.logs(), parts, is_follower)))
         {
@@ -427,9 +421,9 @@ impl ReplicaManager {
         {
             return self.subscriptions.block(id, on);
         }
-        if self.diversion.is_forwarding()
+        if self.waiting.diversion.is_forwarding()
             && let keys = self.subscriptions.active(id).map(|part| part.key)
-            && let Some(on) = self.diversion.blocks_fetch(id.home, keys)
+            && let Some(on) = self.waiting.diversion.blocks_fetch(id.home, keys)
         {
             return self.subscriptions.block(id, on);
         }
@@ -473,7 +467,7 @@ impl ReplicaManager {
 
     fn run_operations(&mut self, cx: &mut Context<'_>, slice: Slice) {
         for part in slice {
-            if let Some(target) = self.diversion.target_of(part.1) {
+            if let Some(target) = self.waiting.diversion.target_of(part.1) {
                 self.forward_operation(cx, target, part);
                 continue;
             }
@@ -543,7 +537,7 @@ impl ReplicaManager {
                 }
             };
             self.partitions.values_mut().for_each(|it| it.retain_waiters(is_waiting));
-            self.diversion.retain(cx, |origin| match origin {
+            self.waiting.diversion.retain(cx, |origin| match origin {
                 Origin::Append(waiter) => is_waiting(waiter),
                 Origin::Operation(slot) => self.operations.contains(slot),
             });
@@ -638,7 +632,7 @@ impl ReplicaManager {
                 self.storage.close_if_awaited(cx, token);
             }
             LogUpdate::StartMoved | LogUpdate::SegmentPrepared => {}
-            LogUpdate::Paused => self.appender.suspend(logs, token),
+            LogUpdate::Paused => self.waiting.appender.suspend(logs, token),
             LogUpdate::Resumed => {
                 self.feed.publish(token, PartitionEvent::Ready);
                 self.resume(cx, token);
@@ -699,7 +693,7 @@ impl ReplicaManager {
         self.start_epoch(cx, token);
         let logs = self.storage.logs_mut();
         self.feed.update(token, &logs[token], &self.partitions[token]);
-        self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
+        self.waiting.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
         self.retry(cx, token, None);
     }
 
@@ -770,11 +764,8 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         let error = self.partitions.leader(logs, logs[token].key()).err();
         self.partitions.guards_mut().on_resigned(token);
-        let held = self.held.take(logs[token].key()).iter().map(|batch| batch.slot).collect();
-        let queued = [self.appender.discard(logs, token), self.verifier.discard(token), held];
-        for slot in queued.concat() {
-            self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-        }
+        let error = error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.waiting.reject(cx, logs, &mut self.produces, token, error);
     }
 }
 
@@ -790,7 +781,7 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         let (key, token) = (log.key, logs.open(cx, log));
         self.partitions.add(token).update(cx, &mut logs[token], state);
-        for batch in self.held.take(key) {
+        for batch in self.waiting.held.take(key) {
             self.verify_and_append(cx, batch);
         }
     }
@@ -819,7 +810,7 @@ impl ReplicaManager {
             self.propose_isr(cx, token);
         }
         self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
-        for batch in self.held.take(key) {
+        for batch in self.waiting.held.take(key) {
             self.verify_and_append(cx, batch);
         }
     }
@@ -894,7 +885,7 @@ impl ReplicaManager {
 
     /// Closes every log. [`ReplicaEvent::AllClosed`] follows.
     pub fn close_all(&mut self, cx: &mut Context<'_>) {
-        for batch in self.diversion.take_held() {
+        for batch in self.waiting.diversion.take_held() {
             self.produces.reject(cx, batch.slot, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.append_from_backlog(cx, usize::MAX);

@@ -44,6 +44,7 @@ mod validation;
 mod verifier;
 mod vitals;
 mod waiters;
+mod waiting_batches;
 mod weak_writes;
 
 pub use append_backlog::APPENDS_PER_TURN;

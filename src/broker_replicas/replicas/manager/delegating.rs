@@ -10,20 +10,20 @@ impl ReplicaManager {
     /// Takes the share of the core that the shard has recently used for itself. Returns the share
     /// that it would have needed if no other shard had validated its batches.
     pub fn sample_load(&mut self, setup: &Setup, now: Instant, busy: f32) -> f32 {
-        self.appender.delegator.sample(setup, now, busy)
+        self.waiting.appender.delegator.sample(setup, now, busy)
     }
 
     /// The work for other shards since the last call, in the unit of [`Self::take_work`].
     pub fn take_foreign_work(&mut self) -> u64 {
-        self.appender.worker.take_foreign_work()
+        self.waiting.appender.worker.take_foreign_work()
     }
 
     /// Whether the next turn continues a validation.
     pub fn is_validating(&self) -> bool {
-        self.appender.has_work()
+        self.waiting.appender.has_work()
     }
 
     pub fn delegations(&self) -> Delegations {
-        self.appender.delegator.counts()
+        self.waiting.appender.delegator.counts()
     }
 }

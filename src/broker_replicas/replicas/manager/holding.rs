@@ -20,7 +20,8 @@ impl ReplicaManager {
         self.weak.on_resumed(now);
         self.partitions.values_mut().for_each(|it| it.weak.forget_writes());
         let is_writing = |(token, it): &(Token, &Partition)| {
-            it.may_be_replaced() && (it.has_unstored_appends() || self.appender.has_queue(*token))
+            it.may_be_replaced()
+                && (it.has_unstored_appends() || self.waiting.appender.has_queue(*token))
         };
         let writing = self.partitions.iter().filter(|it| self.weak.may_act() && is_writing(it));
         for token in Vec::from_iter(writing.map(|(token, _)| token)) {
@@ -53,7 +54,7 @@ impl ReplicaManager {
                 health.drained.push((log.key().topic, log.key().partition));
             }
         }
-        let Self { storage, partitions, produces, operations, feed, weak, appender, .. } = self;
+        let Self { storage, partitions, produces, operations, feed, weak, waiting, .. } = self;
         let topic_of = |token| {
             partitions.get(token).filter(|it| it.may_be_replaced())?;
             Some(storage.logs().get(token)?.key().topic)
@@ -62,7 +63,7 @@ impl ReplicaManager {
             let (followers, end) =
                 (partitions[token].followers(), storage.logs()[token].end_offset());
             check.lacks_controller
-                && !appender.has_queue(token)
+                && !waiting.appender.has_queue(token)
                 && followers.is_some_and(|it| it.is_on_a_follower(end))
         };
         for token in weak.take_ended(cx, topic_of, has_copy) {

@@ -20,6 +20,7 @@ use crate::replicas::guards::MovedGuards;
 use crate::replicas::partition::Partition;
 use crate::replicas::produce_purgatory::PartState;
 use crate::replicas::waiters::Waiters;
+use crate::replicas::waiting_batches::Wait;
 use crate::topics::is_internal;
 
 /// Going through a log's records takes about this many times as long as appending them.
@@ -97,10 +98,11 @@ impl ReplicaManager {
         let Some(token) = self.logs().find(key).filter(|it| !self.is_fixed(*it)) else {
             return Mobility::Fixed;
         };
-        if self.backlog.contains(key) || self.appender.has_queue(token) {
+        let wait = self.waiting.holds(self.logs(), token);
+        if wait == Some(Wait::Queue) {
             return Mobility::AppendsQueued;
         }
-        let is_busy = self.verifier.holds_batches(token)
+        let is_busy = wait.is_some()
             || self.operations.waits_for(token)
             || self.partitions[token].weak.is_held()
             || self.partitions[token].followers().is_some_and(|it| it.has_pending_change())
@@ -114,12 +116,12 @@ impl ReplicaManager {
 
     /// Holds new appends until [`Self::release`] or [`Self::resume_appends`].
     pub fn pause_appends(&mut self, key: PartitionKey) {
-        self.diversion.pause(key);
+        self.waiting.diversion.pause(key);
     }
 
     /// The replica stays.
     pub fn resume_appends(&mut self, cx: &mut Context<'_>) {
-        let held = self.diversion.end();
+        let held = self.waiting.diversion.end();
         self.append_held(cx, held);
     }
 
@@ -132,13 +134,13 @@ impl ReplicaManager {
         send: impl FnOnce(&mut Context<'_>, MovingReplica),
     ) {
         let token = self.logs().find(key).expect("a free replica is hosted");
-        let held = self.diversion.depart(key, target, token);
+        let held = self.waiting.diversion.depart(key, target, token);
         self.on_log_changed(token, LogChange::Any);
         self.abandon_reads(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.followers.forget(token);
         let mut partition = self.partitions.remove(token).expect("a current log has a partition");
         for waiter in partition.waiters_mut().filter(|it| !matches!(it, Waiter::Remote(_))) {
-            let id = self.diversion.await_reply(target, Origin::Append(*waiter));
+            let id = self.waiting.diversion.await_reply(target, Origin::Append(*waiter));
             *waiter = Waiter::Remote(Requester { shard: cx.setup.shard, id });
         }
         let guards = self.partitions.guards_mut().split_off(token);
@@ -151,7 +153,7 @@ impl ReplicaManager {
 
     /// Whether the partition has left this shard, although the placement may not show that yet.
     pub fn has_released(&self, key: PartitionKey) -> bool {
-        self.diversion.target_of(key).is_some()
+        self.waiting.diversion.target_of(key).is_some()
     }
 
     /// The target has replied to a forwarded request, or completed an append that has moved.
@@ -159,7 +161,7 @@ impl ReplicaManager {
         if let Reply::Progress(progress) = reply {
             return self.on_forwarded_progress(cx, id, &progress);
         }
-        match (self.diversion.on_reply(id), reply) {
+        match (self.waiting.diversion.on_reply(id), reply) {
             (None, Reply::Append(_) | Reply::Partitions(_)) => {}
             (Some(Origin::Append(waiter)), Reply::Append(result)) => {
                 let Self { produces, operations, feed, .. } = self;
@@ -177,7 +179,7 @@ impl ReplicaManager {
     /// A forwarded batch stays queued, and so in its home shard's budget, until it is stored.
     fn on_forwarded_progress(&mut self, cx: &mut Context<'_>, id: Token, progress: &Progress) {
         if let Progress::Parked { .. } = progress
-            && let Some(Origin::Append(Waiter::Produce(slot))) = self.diversion.origin(id)
+            && let Some(Origin::Append(Waiter::Produce(slot))) = self.waiting.diversion.origin(id)
         {
             // No log has this token, so the request can time out as if it waited for followers.
             self.produces.update(cx, slot, PartState::InLog(Token::NONE, base::Offset(0)));
@@ -191,7 +193,7 @@ impl ReplicaManager {
         target: ShardId,
         (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
-        let id = self.diversion.await_reply(target, Origin::Operation(slot));
+        let id = self.waiting.diversion.await_reply(target, Origin::Operation(slot));
         cx.request(target, id, Request::Partitions(vec![(key, operation)]));
     }
 
@@ -200,8 +202,9 @@ impl ReplicaManager {
         cx: &mut Context<'_>,
         ClientBatch { part, slot, .. }: ClientBatch,
     ) {
-        let target = self.diversion.target_of(part.key).expect("the partition has departed");
-        let id = self.diversion.await_reply(target, Origin::Append(Waiter::Produce(slot)));
+        let target =
+            self.waiting.diversion.target_of(part.key).expect("the partition has departed");
+        let id = self.waiting.diversion.await_reply(target, Origin::Append(Waiter::Produce(slot)));
         cx.request(target, id, Request::Append(AppendRequest { partitions: vec![part] }));
     }
 }
@@ -210,7 +213,7 @@ impl ReplicaManager {
 impl ReplicaManager {
     pub fn adopt(&mut self, cx: &mut Context<'_>, replica: MovingReplica) {
         let MovingReplica { log, partition, guards, rejections } = replica;
-        self.diversion.arrive(log.key());
+        self.waiting.diversion.arrive(log.key());
         let token = self.storage.adopt(cx, log);
         *self.partitions.add(token) = partition;
         self.partitions.guards_mut().merge(token, guards);
@@ -222,14 +225,15 @@ impl ReplicaManager {
     /// No further append of `home` passes through the source. Returns whether that now holds for
     /// every shard, which ends the move.
     pub fn on_rerouted(&mut self, cx: &mut Context<'_>, home: ShardId) -> bool {
-        let (held, is_last) = self.diversion.reroute(home, cx.setup.data_shards);
+        let (held, is_last) = self.waiting.diversion.reroute(home, cx.setup.data_shards);
         self.append_held(cx, held);
-        if let Some(log) = self.diversion.departed_log().filter(|_| self.diversion.is_forwarding())
+        if let Some(log) =
+            self.waiting.diversion.departed_log().filter(|_| self.waiting.diversion.is_forwarding())
         {
             self.retry(cx, log, Some(Blocker::Moved(home)));
         }
         if is_last {
-            let held = self.diversion.end();
+            let held = self.waiting.diversion.end();
             debug_assert!(held.is_empty(), "a move ends although it holds appends");
             self.storage.end_departure();
         }
@@ -243,7 +247,7 @@ impl ReplicaManager {
         from: Requester,
         batch: ClientBatch,
     ) {
-        match self.diversion.divert(from, batch) {
+        match self.waiting.diversion.divert(from, batch) {
             Diverted::Held => {}
             Diverted::Forward(batch) => self.forward_append(cx, batch),
             Diverted::Append(batch) => self.append_held(cx, [batch]),
@@ -256,7 +260,7 @@ impl ReplicaManager {
         batches: impl IntoIterator<Item = ClientBatch>,
     ) {
         for batch in batches {
-            if let Some(batch) = self.backlog.admit(batch, 1, cx.setup.tuning) {
+            if let Some(batch) = self.waiting.backlog.admit(batch, 1, cx.setup.tuning) {
                 self.verify_and_append(cx, batch);
             }
         }

@@ -157,7 +157,7 @@ impl TierLogs<'_> {
             && point.last_epoch() <= Some(replica.leader_epoch);
         if is_allowed {
             self.0.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            self.0.appender.suspend(self.0.storage.logs_mut(), token);
+            self.0.waiting.appender.suspend(self.0.storage.logs_mut(), token);
             self.0.storage.restart_at(cx, token, point);
             self.0.apply_log_updates(cx);
         }

@@ -27,14 +27,14 @@ impl Verifications<'_> {
 
     /// The requests for transaction coordinators that produced batches wait for.
     pub fn take_requests(&mut self) -> Vec<Verification> {
-        self.0.verifier.take_requests(self.0.storage.logs())
+        self.0.waiting.verifier.take_requests(self.0.storage.logs())
     }
 
     /// Takes the error code of AddPartitionsToTxn. A late result is ignored.
     pub fn complete(&mut self, cx: &mut Context<'_>, id: Token, error: ErrorCode) {
         let (logs, guards) = (self.0.storage.logs(), self.0.partitions.guards_mut());
         let verified =
-            self.0.verifier.complete(cx, logs, guards, &mut self.0.produces, (id, error));
+            self.0.waiting.verifier.complete(cx, logs, guards, &mut self.0.produces, (id, error));
         if let Some((token, batches)) = verified {
             batches.into_iter().for_each(|batch| self.0.append_batch(cx, token, batch));
         }

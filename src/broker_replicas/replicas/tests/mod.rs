@@ -9,6 +9,7 @@ mod shard_moves;
 mod steady_logs;
 mod tier_logs;
 mod transactions;
+mod waiting_batches;
 mod wake_ups;
 mod windows;
 
