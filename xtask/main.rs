@@ -35,8 +35,6 @@ enum Command {
     Campaign(campaign::Options),
     /// Build a tarball and a Debian package, or with `--all` every file of a release.
     Dist(dist::Options),
-    /// Lint the Helm chart and run its rendered nodes on this machine. Needs `helm`.
-    Chart,
     /// Write the data directories that test later releases, into `tests/blackbox/fixtures/new*`.
     Fixtures,
     /// Retake the README's picture of the console, with a release build or `CORELANE_BIN`.
@@ -73,10 +71,9 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Tidy => tidy::run(&workspace_root()),
         Command::Dist(options) => dist::run(&options),
-        Command::Chart => run_ignored(&["deployment::chart_campaign::"]),
         Command::Screenshot => take_screenshot(),
         // Beside other nodes, a broker may decide against the journal that one fixture needs.
-        Command::Fixtures => FIXTURE_WRITERS.iter().try_for_each(|it| run_ignored(&[it])),
+        Command::Fixtures => FIXTURE_WRITERS.iter().try_for_each(|it| run_ignored(it)),
         Command::Schemas => require_kafka().and_then(|()| schemas::run(&workspace_root())),
         Command::ConfigKeys => require_kafka().and_then(|()| config_keys::run(&workspace_root())),
         Command::Prepare => require_kafka().and_then(|()| harness::prepare_test_caches()),
@@ -102,10 +99,9 @@ fn main() -> ExitCode {
 }
 
 /// Runs the ignored black-box tests that match these filters.
-fn run_ignored(filters: &[&str]) -> Result<(), String> {
+fn run_ignored(filter: &str) -> Result<(), String> {
     let build = "build --profile sim --quiet --bin corelane";
-    let test =
-        &*format!("test --quiet -p blackbox --test cases -- --ignored {}", filters.join(" "));
+    let test = &*format!("test --quiet -p blackbox --test cases -- --ignored {filter}");
     let is_built = std::env::var_os("CORELANE_BIN").is_some();
     for line in (!is_built).then_some(build).into_iter().chain([test]) {
         let mut command = xtask::cargo();

@@ -16,20 +16,32 @@ const INSTALLER_PACKAGE: &str = "py-rattler==0.30.0";
 /// A program at a pinned version.
 #[derive(Debug)]
 pub struct Tool {
-    /// The name of the program, and of its package.
     name: &'static str,
+    package: &'static str,
     version: &'static str,
+    /// The arguments with which the program prints its version.
+    query: &'static [&'static str],
 }
 
 impl Tool {
     /// Runs the tests.
-    pub const NEXTEST: Self = Self { name: "cargo-nextest", version: "0.9.132" };
+    pub const NEXTEST: Self = Self::new("cargo-nextest", "0.9.132");
     /// Checks the licences and sources of the dependencies.
-    pub const DENY: Self = Self { name: "cargo-deny", version: "0.19.0" };
+    pub const DENY: Self = Self::new("cargo-deny", "0.19.0");
     /// Lints the workflow of GitHub Actions.
-    pub const ACTIONLINT: Self = Self { name: "actionlint", version: "1.7.12" };
+    pub const ACTIONLINT: Self = Self::new("actionlint", "1.7.12");
     /// The S3 server. The rclone of Debian 12 and 13 has no `serve s3`.
-    pub const RCLONE: Self = Self { name: "rclone", version: "1.73.3" };
+    pub const RCLONE: Self = Self::new("rclone", "1.73.3");
+    /// Renders the chart.
+    pub const HELM: Self = Self {
+        package: "kubernetes-helm",
+        query: &["version", "--short"],
+        ..Self::new("helm", "4.2.0")
+    };
+
+    const fn new(name: &'static str, version: &'static str) -> Self {
+        Self { name, package: name, version, query: &["--version"] }
+    }
 
     /// The program on `PATH` if it has the pinned version, or else a copy that is installed once.
     ///
@@ -37,12 +49,12 @@ impl Tool {
     /// The installation fails. The message says what to put on `PATH` instead.
     #[allow(clippy::print_stderr, reason = "a download is announced before it starts")]
     pub fn path(&self) -> Result<PathBuf, String> {
-        let Self { name, version } = self;
-        let reported = Child::run(Command::new(name).arg("--version"), TIMEOUT);
+        let Self { name, package, version, query } = self;
+        let reported = Child::run(Command::new(name).args(*query), TIMEOUT);
         if reported.is_ok_and(|output| reports_version(&output.stdout, version)) {
             return Ok(name.into());
         }
-        let (package, prefix) = (format!("{name}={version}"), directory().join(name));
+        let (package, prefix) = (format!("{package}={version}"), directory().join(name));
         let installed = cache::build_once(&prefix, &package, |partial| {
             eprintln!("installing {name} {version} from conda-forge into target/tools");
             install(&package, partial)
@@ -60,7 +72,7 @@ fn directory() -> PathBuf {
 /// Whether `text` starts like `1.7.12`, `cargo-deny 0.19.0` or `rclone v1.73.3-DEV`.
 fn reports_version(text: &str, version: &str) -> bool {
     let mut words = text.split_whitespace().take(2);
-    words.any(|word| word.trim_start_matches('v').split('-').next() == Some(version))
+    words.any(|word| word.trim_start_matches('v').split(['-', '+']).next() == Some(version))
 }
 
 fn install(package: &str, prefix: &Path) -> Result<(), String> {
@@ -91,6 +103,7 @@ mod tests {
             ("rclone v1.73.3-DEV", true),
             ("cargo-deny 1.73.3 (abc 2026-01-01)", true),
             ("1.73.3\ninstalled by building from source", true),
+            ("v1.73.3+conda-forge+g3e5ed4b", true),
             ("rclone v1.73.30", false),
             ("rclone v1.60.1-DEV", false),
             ("", false),

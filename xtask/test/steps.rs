@@ -72,7 +72,8 @@ pub(super) const FULL: &[Step] = &[
         let further = if run.has_tests() { FURTHER } else { &[] };
         let wanted = Vec::from_iter(BASIC.iter().chain(LINTERS).chain(further));
         prerequisites::provide(&wanted, run.installation)?;
-        [Tool::NEXTEST, Tool::DENY, Tool::RCLONE].iter().try_for_each(|it| it.path().map(drop))
+        let tools = [Tool::NEXTEST, Tool::DENY, Tool::RCLONE, Tool::HELM];
+        tools.iter().try_for_each(|it| it.path().map(drop))
     }),
     FMT,
     TIDY,

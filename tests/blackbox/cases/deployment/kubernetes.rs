@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use blackbox::{Finished, Running};
+use harness::Tool;
 use serde_json::{Value, json};
 
 use super::loopback::Container;
@@ -24,7 +25,7 @@ pub(super) struct Pod {
 
 /// Runs a Helm command on the chart.
 pub(super) fn helm(line: &str, values: &Value) -> Finished {
-    let mut command = Command::new("helm");
+    let mut command = Command::new(Tool::HELM.path().unwrap());
     command.args(line.split_whitespace()).arg(deploy("helm/corelane"));
     command.args(["--kube-version", "1.28.0", "--values", "-"]);
     Running::start_with_input(&mut command, &values.to_string()).finish()

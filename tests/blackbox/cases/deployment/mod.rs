@@ -5,7 +5,7 @@
 
 mod bitnami;
 mod campaign;
-mod chart_campaign;
+mod chart;
 mod check;
 mod cluster_check;
 mod container;

@@ -1,5 +1,4 @@
-//! The Helm chart. Debian has no `helm`, so these tests are campaigns. `cargo xtask chart` runs
-//! only them.
+//! The Helm chart, as `helm` renders it without a cluster.
 
 use serde_json::{Value, json};
 
@@ -39,7 +38,6 @@ fn production() -> Value {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn the_chart_passes_lint_and_rejects_bad_values() {
     let none = json!({});
     helm("lint --strict", &none).ok();
@@ -72,7 +70,6 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn the_rendered_nodes_form_a_cluster() {
     for (values, count) in [(json!({}), 3), (json!({"replicas": 4}), 4), (production(), 6)] {
         let release = Release::render(&values);
@@ -89,7 +86,6 @@ fn the_rendered_nodes_form_a_cluster() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn configs_become_variables() {
     let values = json!({
         "config": {
@@ -120,7 +116,6 @@ fn configs_become_variables() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn a_reference_that_could_stay_literal_is_rejected() {
     let config = json!({"corelane.admin.password": "$(PASSWORD)"});
     for values in [
@@ -134,7 +129,6 @@ fn a_reference_that_could_stay_literal_is_rejected() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn each_broker_gets_its_own_external_address() {
     let mut values = external("type", json!("NodePort"));
     values["config"] = json!({"listener.security.protocol.map": "CLIENT:SSL,CONTROLLER:SSL"});
@@ -162,7 +156,6 @@ fn each_broker_gets_its_own_external_address() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn incomplete_external_access_is_rejected() {
     let port = json!({"port": 30000});
     for (key, value, expected) in [
@@ -181,7 +174,6 @@ fn incomplete_external_access_is_rejected() {
 
 /// `helm upgrade --reuse-values` lacks the newer keys, and cannot change the immutable fields.
 #[test]
-#[ignore = "needs helm"]
 fn the_values_of_80138bd9_render_the_same_objects() {
     let newer = "arbitraryUser commonLabels dedicatedControllers extraVolumeMounts extraVolumes \
                  podLabels podSecurityContext priorityClassName rack removalCheck serviceAccount \
@@ -208,7 +200,6 @@ fn the_values_of_80138bd9_render_the_same_objects() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn the_stop_hook_leaves_time_for_the_shutdown() {
     for (grace, wait) in [(1800, "--wait=1680"), (120, "--wait=60")] {
         let values = json!({"terminationGracePeriodSeconds": grace, "minReadySeconds": 7});
@@ -220,7 +211,6 @@ fn the_stop_hook_leaves_time_for_the_shutdown() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn production_values_reach_every_pod() {
     let release = Release::render(&production());
     for owner in [release.of_kind("StatefulSet"), release.of_kind("Job")].concat() {
@@ -249,7 +239,6 @@ fn production_values_reach_every_pod() {
 }
 
 #[test]
-#[ignore = "needs helm"]
 fn selectors_keep_brokers_controllers_and_the_removal_check_apart() {
     let release = Release::render(&production());
     let owners = [release.of_kind("StatefulSet"), release.of_kind("Job")].concat();
