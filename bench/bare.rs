@@ -81,7 +81,7 @@ pub fn serve_on(listener: &TcpListener, directory: &Path, peers: &[u16]) -> Resu
 #[derive(Debug)]
 struct Session {
     stream: TcpStream,
-    /// The same connection, for `sendfile`.
+    /// The connection of `stream`, for `sendfile`.
     socket: Socket,
     shared: Arc<Shared>,
     fetched: Option<OpenFile>,

@@ -155,7 +155,7 @@ impl Server {
         Self::start_as(Member::reserve(1, Roles::Combined)?, launch, settings)
     }
 
-    /// The same for a caller whose settings depend on the ports.
+    /// Starts a node on reserved ports, for a caller whose settings depend on them.
     pub(crate) fn start_as(
         member: Member,
         launch: &LaunchOptions,

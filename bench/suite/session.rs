@@ -82,7 +82,7 @@ impl Session<'_> {
         if self.smoke { full.div_ceil(SMOKE_DIVISOR) } else { full }
     }
 
-    /// The same for a time.
+    /// The length of a measurement, which a smoke run shortens.
     pub(super) fn seconds(&self, full: f64) -> f64 {
         if self.smoke { full.min(0.5) } else { full }
     }

@@ -75,7 +75,7 @@ impl Testbed {
         Self::start_with(setup, directory, binary, &[], &[])
     }
 
-    /// The same with further settings, and a command that runs each node.
+    /// Starts the nodes with further settings, and a command that runs each of them.
     pub(super) fn start_with(
         setup: Setup,
         directory: &Path,

@@ -21,7 +21,7 @@ groups:
             0
           )
 
-      # The same for corelane_share_group_lag and the share coordinator.
+      # Unlike corelane_share_group_lag, this does not need a replica on the share coordinator.
       - record: corelane:share_group_lag
         expr: |-
           clamp_min(

@@ -43,7 +43,7 @@ impl Tunable {
         if tuning == Tuning::DEFAULT { self.default } else { self.draw(tuning) }
     }
 
-    /// The same as a `usize`.
+    /// The value under `tuning`, as a `usize`.
     #[inline]
     pub fn count(self, tuning: Tuning) -> usize {
         self.get(tuning) as usize

@@ -88,7 +88,7 @@ pub(crate) struct Core<M> {
     load: LoadMeter,
     /// When the machines next learn the busy time.
     sample_at: Instant,
-    /// The same while a machine expects requests. A pause shows only as a late wake-up.
+    /// `sample_at` while a machine expects requests. A pause shows only as a late wake-up.
     watch_at: Instant,
     io_sample: IoSample,
     measure_memory: fn() -> Option<Space>,

@@ -22,7 +22,7 @@ pub(crate) struct Links {
     pub(crate) isolated_until: BTreeMap<usize, Instant>,
     /// By node and port.
     pub(crate) blocked_until: BTreeMap<(usize, u16), Instant>,
-    /// The same, but clients are not affected.
+    /// The ports that other nodes cannot reach, by node and port. Clients are not affected.
     pub(crate) blocked_for_nodes_until: BTreeMap<(usize, u16), Instant>,
 }
 

@@ -514,14 +514,14 @@ impl Network {
         self.delayed_until.insert(route, until);
     }
 
-    /// The same for the connections that a node has open to this port of any node.
+    /// Delays the connections that a node has open to this port of any node.
     pub(crate) fn silence_connections(&mut self, node: usize, port: u16, until: Instant) {
         let all = self.connections.values_mut();
         let own = all.filter(|it| it[0].owner.node() == Some(node) && it[1].address.port() == port);
         own.flatten().for_each(|side| side.last_arrival = side.last_arrival.max(until));
     }
 
-    /// The same for one direction of one random connection between two nodes.
+    /// Delays one direction of one random connection between two nodes.
     pub(crate) fn delay_connection(&mut self, until: Instant) {
         let connections = self.connections.values_mut();
         let internal = connections.filter(|sides| sides.iter().all(|it| it.owner.node().is_some()));

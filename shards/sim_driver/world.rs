@@ -281,7 +281,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.links.blocked_until.insert((node, port), self.now + duration);
     }
 
-    /// The same for the connections from other nodes only. Clients still reach the port.
+    /// Blocks a port for the connections from other nodes. Clients still reach it.
     pub fn block_port_for_nodes(&mut self, node: NodeId, port: u16, duration: Duration) {
         self.note(format_args!("no node reaches port {port} of n{node} for {duration:?}"), &[]);
         self.network.links.blocked_for_nodes_until.insert((node, port), self.now + duration);

@@ -15,10 +15,10 @@ pub(crate) const DIRECT_FIRST_VERSION: i16 = 11;
 /// The first version with `replica_state` (KIP-903), and that field's tag and size.
 pub(crate) const REPLICA_STATE_VERSION: i16 = 15;
 pub(crate) const REPLICA_STATE_TAG: [u8; 2] = [1, 13];
-/// The same for a partition's `high_watermark` (KIP-1166).
+/// The first version with a partition's `high_watermark` (KIP-1166), and that field's tag and size.
 pub(crate) const HIGH_WATERMARK_VERSION: i16 = 18;
 pub(crate) const HIGH_WATERMARK_TAG: [u8; 2] = [1, 8];
-/// The same for [`STREAMING_TAG`], which follows `replica_state`.
+/// The encoded tag and size of [`STREAMING_TAG`], which follows `replica_state`.
 pub(crate) const RECEIVED_TAG: [u8; 3] =
     [STREAMING_TAG as u8 | 0x80, (STREAMING_TAG >> 7) as u8, 4];
 

@@ -29,7 +29,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The same context with a shorter lifetime.
+    /// Lends this context for a shorter lifetime.
     pub fn reborrow(&mut self) -> Context<'_> {
         let last_topic = Cell::new(None);
         Context { effects: self.effects, mail: self.mail, files: self.files, last_topic, ..*self }

@@ -99,7 +99,8 @@ impl Channel {
         }
     }
 
-    /// The same with the spare connections of a shard that sends for all of a node's `shards`.
+    /// The limit on connections, with the spares of a shard that sends for all of a node's
+    /// `shards`.
     fn connections_with_spares(self, shards: u16) -> u8 {
         let shares = if matches!(self, Self::Markers | Self::Verification) { shards } else { 1 };
         self.connections_max().saturating_mul(u8::try_from(shares).unwrap_or(u8::MAX))
@@ -192,7 +193,7 @@ impl InterBrokerClient {
         self.idle_connection(channel, broker, channel.connections_max()).is_some()
     }
 
-    /// The same if the request may use a spare connection.
+    /// Whether a connection is idle for a request that may use a spare one.
     pub fn has_spare_connection(&self, cx: &Context<'_>, channel: Channel, broker: NodeId) -> bool {
         let count = channel.connections_with_spares(cx.setup.data_shards);
         self.idle_connection(channel, broker, count).is_some()
@@ -252,8 +253,8 @@ impl InterBrokerClient {
             .then_some(id)
     }
 
-    /// The same for the next request of `stream`, or for the first of a new one. Every response
-    /// of the stream is a completion with the returned id. See [`Peers::try_stream`].
+    /// Tries to send the next request of `stream`, or the first of a new one. Every response of the
+    /// stream is a completion with the returned id. See [`Peers::try_stream`].
     pub(crate) fn try_stream(
         &mut self,
         cx: &mut Context<'_>,

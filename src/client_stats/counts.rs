@@ -27,7 +27,7 @@ pub enum Counter {
     ThrottledMicros,
     /// Bytes of fetch responses to a consumer in another rack than the broker's.
     CrossRackBytes,
-    /// The same to a consumer that names no rack, from a broker that has one.
+    /// Bytes of fetch responses to a consumer that names no rack, from a broker that has one.
     UnknownRackBytes,
 }
 

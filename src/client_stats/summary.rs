@@ -172,7 +172,7 @@ impl ClientGroup {
         ranked(self.counts.apis.iter().filter_map(named).collect(), self.counts[Counter::Requests])
     }
 
-    /// The same for its errors.
+    /// The names and counts of its errors, the most frequent first.
     pub fn errors(&self) -> Vec<(&'static str, u64)> {
         let named = self.counts.errors.iter().map(|(code, count)| (ErrorCode(code).name(), count));
         ranked(named.collect(), self.counts[Counter::Errors])

@@ -18,7 +18,7 @@ pub(crate) const TOPIC_CLIENTS_MAX: usize = 128;
 const ROWS_MAX: usize = 1_000;
 /// A client that has been idle for this long gives its place to a new one.
 const IDLE_MAX: Duration = Duration::from_secs(86_400);
-/// The same if there is no other place.
+/// If there is no other place, a client gives up its own after being idle for this long.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// What a client does with a topic.

@@ -64,7 +64,7 @@ impl Group {
         SortedSet::from_iter(self.mentioned_partitions()).into_iter().cloned().collect()
     }
 
-    /// The same unsorted, and with repetitions.
+    /// The partitions with an offset or an owner, unsorted and with repetitions.
     pub fn mentioned_partitions(&self) -> impl Iterator<Item = &PartitionId> {
         self.offsets.keys().chain(self.members.iter().flat_map(|member| &member.assignment))
     }

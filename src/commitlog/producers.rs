@@ -386,7 +386,7 @@ impl Producers {
         format_with_batches(self.states().collect(), &self.earlier_batches())
     }
 
-    /// The same, unless the producers alone exceed `bytes_max`.
+    /// The content of a snapshot, unless the producers alone exceed `bytes_max`.
     pub(crate) fn format_small_snapshot(&self, bytes_max: usize) -> Option<Bytes> {
         (self.count() * snapshot::ENTRY_BYTES <= bytes_max).then(|| self.format_snapshot())
     }

@@ -109,18 +109,19 @@ impl SetAsideFiles {
         }
     }
 
-    /// The same budget, for files that are deleted with this topic. `guard` dates them.
+    /// Shares this budget with files that are deleted with this topic. `guard` dates them.
     pub fn for_topic(&self, id: TopicId, guard: ExpiryGuard) -> Self {
         Self { topic_id: Some(id), guard, ..self.clone() }
     }
 
-    /// The same budget, for records that may never have been committed. Any crash of a leader can
-    /// leave such records, so they raise no alert, and fit only into the first half of the limits.
+    /// Shares this budget with records that may never have been committed. Any crash of a leader
+    /// can leave such records, so they raise no alert, and fit only into the first half of the
+    /// limits.
     pub fn for_unconfirmed(&self) -> Self {
         Self { is_unconfirmed: true, ..self.clone() }
     }
 
-    /// The same budget, for records that follow a corrupt batch. Other replicas may have them.
+    /// Shares this budget with records that follow a corrupt batch. Other replicas may have them.
     pub(crate) fn for_corrupt_log(self) -> Self {
         Self { is_log_corrupt: true, ..self }
     }

@@ -42,7 +42,7 @@ pub(crate) struct Syncer {
     flushed_end: Offset,
     /// The owner waits until everything below this offset is durable.
     requested: Offset,
-    /// The same, but the owner chooses when and how.
+    /// The owner wants everything below this offset to be durable, but chooses when and how.
     group_requested: Offset,
     /// The active segment is durable below this offset. Earlier segments may not be sealed yet.
     active_synced: Offset,

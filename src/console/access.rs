@@ -18,8 +18,8 @@ use crate::response;
 pub enum Access {
     /// Anyone who can connect.
     Open,
-    /// The same on loopback, but only by address or as `localhost`. Otherwise any web page could
-    /// read it through the operator's browser, by pointing its own name at 127.0.0.1.
+    /// Anyone on loopback, but only by address or as `localhost`. Otherwise any web page could read
+    /// it through the operator's browser, by pointing its own name at 127.0.0.1.
     Local,
     /// HTTP Basic authentication.
     Password(Credentials),

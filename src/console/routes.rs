@@ -55,7 +55,7 @@ pub enum Route {
     Probe(Probe),
     /// A resource whose cost grows with the cluster.
     View(View),
-    /// The same, from a snapshot of all brokers.
+    /// A resource that is rendered from a snapshot of all brokers.
     Cluster(ClusterView),
     /// The clients, for which all brokers are queried.
     Clients(ClientsView),

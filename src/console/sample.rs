@@ -43,7 +43,7 @@ pub struct Sample {
     pub identity: Arc<Identity>,
     /// When the sample was taken, in milliseconds since 1970.
     pub wall_ms: i64,
-    /// The same on the monotonic clock, since the start.
+    /// When the sample was taken on the monotonic clock, since the start.
     pub uptime: Duration,
     /// The reports.
     pub node: NodeReport,

@@ -35,7 +35,7 @@ const DEMOTE_AFTER: Duration = Duration::from_millis(100);
 const PROGRESS_DIVISOR: usize = 64;
 /// Checks without progress after which a peer that holds needed memory has stalled.
 const STALL_CHECKS: u8 = 50;
-/// The same for a peer that holds more than [`HUGE_BYTES`].
+/// Checks without progress after which a peer that holds more than [`HUGE_BYTES`] has stalled.
 const HUGE_STALL_CHECKS: u8 = 15;
 const HUGE_BYTES: usize = 16 << 20;
 

@@ -75,7 +75,7 @@ pub(crate) struct Locality {
     candidate: Option<ShardId>,
     score: u8,
     stays_until: Instant,
-    /// The same for moves to a less busy shard.
+    /// When the connection may next move to a less busy shard.
     relieves_after: Instant,
     /// Until when such a move may wait.
     drains_until: Instant,

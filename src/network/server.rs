@@ -641,7 +641,7 @@ impl<S: Default> Server<S> {
         self.respond_counted(now, request, frame)
     }
 
-    /// The same for a response whose errors the caller has counted.
+    /// Sends an encoded response whose errors the caller has counted.
     pub fn respond_counted(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
         let context = self.context(request)?;
         let throttle = context.api.throttle_time(context.version, &frame);

@@ -53,7 +53,7 @@ pub struct NodePlan {
     pub host_memory_bytes: usize,
     /// The connections of the broker's listeners that the open file limit has room for.
     pub connections_max: Option<u32>,
-    /// The same for the controller's listeners.
+    /// The connections of the controller's listeners that the open file limit has room for.
     pub controller_connections_max: Option<u32>,
     /// The initial log levels.
     pub log_levels: Arc<LogLevels>,

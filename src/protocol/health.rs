@@ -21,7 +21,7 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub const OBSERVER_PAUSE: Duration = Duration::from_millis(1_500);
 /// The entries that are written of each list.
 const ENTRIES_MAX: usize = 1_024;
-/// The same in the envelope, whose limit the lists share with other fields.
+/// The entries of each list in the envelope, whose limit the lists share with other fields.
 const ENVELOPE_ENTRIES_MAX: usize = 512;
 
 /// Notices the pauses of a component that times others. The response that it has awaited during a

@@ -60,7 +60,7 @@ impl BrokerConnections {
         self.0.values().map(AddressState::exempt).sum()
     }
 
-    /// The same for one address.
+    /// The connections from one address that are exempt from the limits.
     pub fn exempt_at(&self, address: IpAddr) -> u32 {
         self.0.get(&address.to_canonical()).map_or(0, AddressState::exempt)
     }

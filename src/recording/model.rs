@@ -7,11 +7,11 @@ use base::{Duration, Instant, PartitionIndex};
 
 /// Every request, disk call or throttle time of this length is recorded.
 pub const SLOW_MIN: Duration = Duration::from_millis(20);
-/// The same for a turn, or for the delay of one.
+/// Every turn of this length is recorded, and so is a delay of one.
 pub const STALL_MIN: Duration = Duration::from_millis(50);
 /// Below those, the longest Produce request, disk call and turn of a second need this length.
 pub const SHORT_MS_MIN: u32 = 2;
-/// The same as a duration.
+/// [`SHORT_MS_MIN`] as a duration.
 pub const SHORT_MIN: Duration = Duration::from_millis(SHORT_MS_MIN as u64);
 /// The broker of an [`Event::IsrChange`] that stands for created or deleted partitions. Stored
 /// recordings have this form, and a reader drops a whole block if it has an unknown kind of event.

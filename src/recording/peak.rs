@@ -21,7 +21,8 @@ impl Peak {
         delay >= SHORT_MIN && (now >= self.until || delay > self.longest)
     }
 
-    /// The same, and such a delay becomes the peak.
+    /// Makes a delay the peak if it [exceeds](Self::is_exceeded_by) that, and returns whether it
+    /// did.
     pub fn raise(&mut self, now: Instant, delay: Duration) -> bool {
         let is_exceeded = self.is_exceeded_by(now, delay);
         if is_exceeded {

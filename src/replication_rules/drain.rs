@@ -5,8 +5,8 @@ use metadata::{Cause, Image, LeaderRecovery, Partition, Rank};
 
 /// The longest time for which a replica postpones a planned change.
 const DRAIN_MAX: Duration = Duration::from_millis(100);
-/// The same for a demoted leader with weak writes. Its link may be slow, and all of its producers'
-/// batches that wait for the followers would otherwise be sent again.
+/// The longest drain of a demoted leader with weak writes. Its link may be slow, and all of its
+/// producers' batches that wait for the followers would otherwise be sent again.
 const DEMOTED_DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// What a replica does between learning of a planned change of leader and applying it.

@@ -132,7 +132,8 @@ pub enum Request {
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
     /// Transaction markers for the receiver to send, and results of its own. A notification.
     RelayMarkers(Box<dyn Any + Send>),
-    /// The same for verifications of partitions.
+    /// Verifications of partitions for the receiver to send, and results of its own. A
+    /// notification.
     RelayVerifications(Box<dyn Any + Send>),
     /// Requests for the share coordinators of the receiver.
     ShareState(Vec<CoordinatorRequest<share_state::Request>>),
@@ -214,7 +215,7 @@ pub enum Reply {
     Session(Option<SessionReport>),
     /// A notification, without a request id. It uses the lane of replies to keep its order.
     SessionUpdate(SessionReport),
-    /// The same without results: the session with this id must ask the owner again.
+    /// A notification without results: the session with this id must ask the owner again.
     SessionChanged(i32),
     /// To [`Request::TakeSession`]: the session, or the error for the client.
     TakenSession(Result<Box<dyn Any + Send>, ErrorCode>),
@@ -323,7 +324,7 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// The same directory, once its logs have been opened.
+    /// This directory as it is needed once its logs have been opened.
     pub fn without_logs(&self) -> Self {
         Self {
             offline: self.offline.clone(),

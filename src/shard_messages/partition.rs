@@ -135,7 +135,7 @@ pub struct FetchParams {
 pub enum ReadCause {
     /// The request has just been received. The owner records a follower's positions.
     Arrival,
-    /// The same request is read again, after a wake-up, a timeout or a response of its stream.
+    /// The request is read again, after a wake-up, a timeout or a response of its stream.
     #[default]
     Reread,
 }
@@ -178,7 +178,7 @@ pub enum FetchSource {
     Leader,
     /// The leader or a follower.
     AnyReplica,
-    /// The same, for a broker that repairs its own replica.
+    /// The leader or a follower, for a broker that repairs its own replica.
     Repair,
     /// Any replica, but the leader redirects the consumer to a follower in its rack.
     Nearest(Arc<ClientLocation>),

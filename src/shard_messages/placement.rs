@@ -119,7 +119,7 @@ impl Placement {
         }
     }
 
-    /// The same for a topic whose partitions `0..partitions` have their only replica here.
+    /// Assigns owners to a topic whose partitions `0..partitions` have their only replica here.
     ///
     /// # Panics
     /// If the node has no data shards.

@@ -102,7 +102,7 @@ impl<'a> Node<'a> {
         self.cause_of(main.filter(|_| 2 * covered_ms(stalls(), wait) >= wait.duration_ms.into())?)
     }
 
-    /// The same for a longer stall beside the wait. It leaves a backlog, and can hide another.
+    /// The cause of a longer stall beside the wait. It leaves a backlog, and can hide another.
     pub(crate) fn adjacent_stall(&self, wait: &Entry, shards: Shards) -> Option<Condition> {
         let stalls = self.stalls.near(wait, RESOLUTION_MS).filter(|it| self.affects(it, shards));
         let longest = stalls.max_by_key(|it| it.duration_ms);

@@ -41,7 +41,7 @@ pub struct RemoteTimes {
     pub downloads: Option<Arc<Latency>>,
     /// The time until the copy quota has room again, sampled while copies wait for it.
     pub copy_throttle: Option<Arc<Latency>>,
-    /// The same for the fetch quota, sampled for each read that it left empty.
+    /// The time until the fetch quota has room again, sampled for each read that it left empty.
     pub fetch_throttle: Option<Arc<Latency>>,
 }
 

@@ -38,8 +38,8 @@ impl Certificates {
         self.issue_with(name, authority, "-extfile names.cnf");
     }
 
-    /// The same with other options of `openssl x509`. Without extensions, OpenSSL before 3.2
-    /// writes a version 1 certificate.
+    /// Issues a certificate with these options of `openssl x509`. Without extensions, OpenSSL
+    /// before 3.2 writes a version 1 certificate.
     pub fn issue_with(&self, name: &str, authority: &str, options: &str) {
         self.openssl(&format!("req {NEW_KEY} -subj /O=Test/CN={name} -keyout {name}.key -out csr"));
         self.openssl(&format!(

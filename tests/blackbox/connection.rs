@@ -24,7 +24,7 @@ pub fn open(port: u16) -> Result<Client> {
     open_as(port, CLIENT_ID)
 }
 
-/// The same with another client id.
+/// Like [`open`], with another client id.
 pub fn open_as(port: u16, client_id: &str) -> Result<Client> {
     let settings = ClientSettings::default().strict().with_default_client_id(client_id);
     Client::open_transport(&format!("127.0.0.1:{port}"), &settings.with_timeout(WAIT_TIMEOUT))

@@ -43,7 +43,7 @@ impl NodeClient {
         Self { port, timeout: WAIT_TIMEOUT, client: None }
     }
 
-    /// The same with a timeout of three seconds, for a caller that can try another node.
+    /// A client with a timeout of three seconds, for a caller that can try another node.
     pub fn with_short_timeout(port: u16) -> Self {
         Self { timeout: SHORT_TIMEOUT, ..Self::new(port) }
     }

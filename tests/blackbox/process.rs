@@ -101,7 +101,7 @@ impl Running {
         self.finish_within(WAIT_TIMEOUT)
     }
 
-    /// The same with another timeout.
+    /// Like [`Self::finish`], with another timeout.
     #[track_caller]
     pub fn finish_within(self, timeout: Duration) -> Finished {
         let Output { name, stdout, stderr, status } = self.0.finish(timeout).or_panic();

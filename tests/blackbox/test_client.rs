@@ -69,7 +69,7 @@ impl TestClient {
         self.create(&new_topic(name, partitions, 1, configs))
     }
 
-    /// The same with a replication factor. -1 is the cluster's default.
+    /// Creates a topic with a replication factor. -1 is the cluster's default.
     #[track_caller]
     pub fn create_replicated_topic(
         &self,
@@ -81,7 +81,7 @@ impl TestClient {
         self.create(&new_topic(name, partitions, replication_factor, configs))
     }
 
-    /// The same with these replicas for each partition, the preferred leader first.
+    /// Creates a topic with these replicas for each partition, the preferred leader first.
     #[track_caller]
     pub fn create_assigned_topic(
         &self,
@@ -131,7 +131,7 @@ impl TestClient {
         self.produce_records(topic, partition, &Vec::from_iter(records))
     }
 
-    /// The same for pairs of key and value.
+    /// Like [`Self::produce`], for pairs of key and value.
     #[track_caller]
     pub fn produce_keyed(
         &self,
@@ -143,8 +143,9 @@ impl TestClient {
         self.produce_records(topic, partition, &Vec::from_iter(records))
     }
 
-    /// The same with optional keys and values. The batches have the current time and at most
-    /// 16 KiB. The producer is not idempotent, so it panics where a retry would likely duplicate.
+    /// Produces records with optional keys and values. The batches have the current time and at
+    /// most 16 KiB. The producer is not idempotent, so it panics where a retry would likely
+    /// duplicate.
     #[track_caller]
     #[expect(clippy::type_complexity, reason = "a key and a value")]
     pub fn produce_records(

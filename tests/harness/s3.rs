@@ -75,7 +75,7 @@ impl S3Server {
         Self::settings_for(&self.endpoint())
     }
 
-    /// The same for another server on this machine.
+    /// Like [`Self::settings`], for another server on this machine.
     pub fn settings_for(endpoint: &str) -> Properties {
         backend_settings("s3.S3Storage").with(&[
             ("rsm.config.storage.s3.bucket.name", Bucket::NAME),

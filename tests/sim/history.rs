@@ -352,8 +352,8 @@ impl PartitionHistory {
         self.cycle > 0 && !self.is_synced
     }
 
-    /// The same partition of a recreated topic. Requests in flight may reach it, because older
-    /// versions identify topics by name.
+    /// This partition in a recreated topic. Requests in flight may reach it, because older versions
+    /// identify topics by name.
     fn recreated(&self, incarnation: Incarnation) -> Self {
         let in_flight = self.batches.iter().filter(|(_, sent)| sent.outcome == Outcome::Unknown);
         Self {

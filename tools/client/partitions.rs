@@ -104,7 +104,7 @@ impl Client {
         single(self.list_offsets(topic, &[partition], timestamp)?)
     }
 
-    /// The same for several partitions, in ascending partition order.
+    /// The offsets of several partitions for a timestamp, in ascending partition order.
     pub fn list_offsets(
         &mut self,
         topic: &str,

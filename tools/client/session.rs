@@ -118,7 +118,7 @@ impl Session {
         Self { shows_progress: self.shows_progress, ..fork }
     }
 
-    /// The same with another timeout for requests and retries.
+    /// Like [`Self::fork`], with another timeout for requests and retries.
     pub fn fork_with_timeout(&self, timeout: Duration) -> Self {
         let mut fork = self.fork().with_retry_timeout(timeout);
         fork.connections.settings = self.settings().clone().with_timeout(timeout);
@@ -258,12 +258,13 @@ impl Session {
         connect_broker(broker, self.connections.address(broker)?, self.settings())
     }
 
-    /// The same to the coordinator of a group.
+    /// Opens a new connection to the coordinator of a group.
     pub fn coordinator(&mut self, group: &str) -> Result<Client> {
         self.connect_to(Route::Group(group))
     }
 
-    /// The same to the current coordinator of a [`Route::Group`] or a [`Route::Transaction`].
+    /// Opens a new connection to the current coordinator of a [`Route::Group`] or a
+    /// [`Route::Transaction`].
     pub fn connect_to(&mut self, route: Route<'_>) -> Result<Client> {
         let mut found = ANY_BROKER;
         self.coordinator = None;

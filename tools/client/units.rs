@@ -22,7 +22,7 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
     duration.ok_or("expected a positive duration, such as 30s or 5m")
 }
 
-/// The same, or zero.
+/// A duration with its unit, which may be zero.
 pub fn duration_or_zero(text: &str) -> Result<Duration, &'static str> {
     humantime::parse_duration(text).map_err(|_| "expected a duration, such as 30s or 5m")
 }
@@ -42,7 +42,7 @@ pub fn whole_seconds(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32,
     move |text| whole(seconds(text), &range, "seconds, or a duration such as 2m")
 }
 
-/// The same for [`millis`].
+/// A parser of [`millis`] within the range. It rounds up to a whole number.
 pub fn whole_millis(range: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, String> + Clone {
     move |text| whole(millis(text), &range, "milliseconds, or a duration such as 2s")
 }

@@ -46,7 +46,7 @@ impl Collector {
         self.snapshot_within(FIRST_SNAPSHOT_TIMEOUT)
     }
 
-    /// The same with another limit on the wait.
+    /// Like [`Self::snapshot`], with another limit on the wait.
     pub fn snapshot_within(self: &Arc<Self>, timeout: Duration) -> Option<Arc<Snapshot>> {
         let mut state = self.lock();
         if state.last_read.is_none() {

@@ -39,7 +39,7 @@ const QUORUM_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 const GROUPS_MAX: usize = 10_000;
 /// Members, assigned partitions and offsets. Further groups are listed but not described.
 const GROUP_ENTRIES_MAX: usize = 500_000;
-/// The same for one group, so that it cannot take the place of all others.
+/// The entries of one group, so that it cannot take the place of all others.
 const SINGLE_GROUP_ENTRIES_MAX: usize = 50_000;
 const TOO_MANY_ENTRIES: &str = "its coordinator has too many members and offsets to read them all";
 

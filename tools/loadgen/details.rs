@@ -62,7 +62,7 @@ pub struct Details {
     pub rebalances: u64,
     /// The longest time in which a partition had records to acknowledge and acknowledged none.
     pub produce_pause: Option<Pause>,
-    /// The same for delivering records to a group.
+    /// The longest time in which a partition had records to deliver to a group and delivered none.
     pub consume_pause: Option<Pause>,
     /// With `--verify`.
     pub verification: Option<Verification>,

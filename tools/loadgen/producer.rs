@@ -23,7 +23,7 @@ use crate::workload::{Partitioner, Rate, Workload};
 
 /// Records queued or in flight in a process. Each producer may hold one batch regardless.
 const BUFFERED_RECORDS_MAX: usize = 1 << 20;
-/// The same limit in encoded bytes.
+/// Encoded bytes queued or in flight in a process.
 const BUFFERED_BYTES_MAX: u32 = 256 << 20;
 /// An abandoned backlog is reported in at most this many groups.
 const BACKLOG_GROUPS: u64 = 2_000;

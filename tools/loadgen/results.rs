@@ -28,7 +28,7 @@ pub(crate) struct Tally {
     pub(crate) requests: u64,
     /// Records acknowledged after the warm-up, whenever they were scheduled.
     pub(crate) delivered: u64,
-    /// The same for consumed records.
+    /// Records consumed after the warm-up, whenever they were scheduled.
     pub(crate) fetched: u64,
     pub(crate) last_acknowledged: Duration,
     pub(crate) errors: BTreeMap<String, u64>,
@@ -98,7 +98,7 @@ pub struct Step {
     pub target_rate: Rate,
     /// The achieved rate, up to the last acknowledgement.
     pub records_per_second: f64,
-    /// The same in 10⁶ bytes of record values.
+    /// The achieved rate in 10⁶ bytes of record values.
     pub megabytes_per_second: f64,
     /// Produce requests, including retries.
     pub requests: u64,
@@ -377,7 +377,7 @@ pub fn significant(value: f64) -> String {
     text
 }
 
-/// The same, or a dash.
+/// Formats a number with [`significant`], and a missing one as a dash.
 pub fn number(value: Option<f64>) -> String {
     value.map_or("–".to_owned(), significant)
 }

@@ -37,7 +37,7 @@ pub(crate) enum Request {
     IdleFetch,
     /// A Fetch without a session, in which every partition has one small batch.
     FullFetch,
-    /// The same in a session.
+    /// A Fetch in a session, in which every partition has one small batch.
     SessionFetch,
     /// As `produce`, with a record for every partition.
     WideProduce,

@@ -63,7 +63,7 @@ pub(super) fn rebalance(trial: &mut Trial<'_>, size: u64) -> Result<Measurement,
     })
 }
 
-/// The same for streams groups, over one connection.
+/// Members join streams groups of this size and converge, all over one connection.
 pub(super) fn streams(trial: &mut Trial<'_>, size: u64) -> Result<Measurement, String> {
     let ((topic, mut names), mut client) = (prepare(trial, size)?, trial.connect()?);
     trial.rounds(|testbed, meter| {

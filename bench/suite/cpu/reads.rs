@@ -35,7 +35,7 @@ pub(super) fn replay(trial: &mut Trial<'_>, count: u64, bytes: i32) -> Result<Me
     reread(trial, count, &requests::fetch(&topic, 0, records / 3, bytes), fetched)
 }
 
-/// The same with `read_committed`, in a log whose every second transaction is aborted.
+/// Rereads a log with `read_committed`. Every second transaction in it is aborted.
 pub(super) fn replay_with_aborts(trial: &mut Trial<'_>, count: u64) -> Result<Measurement, String> {
     let (topic, records) = empty_log(trial)?;
     write_transactions(trial, &topic, records)?;

@@ -82,7 +82,7 @@ impl<'a> Traffic<'a> {
         })
     }
 
-    /// The same with consumers that wait for a megabyte.
+    /// Measures this traffic with consumers that wait for a megabyte.
     pub(super) fn with_min_bytes(
         self,
         trial: &mut Trial<'_>,

@@ -117,7 +117,7 @@ impl Trial<'_> {
         self.rounds(|testbed, meter| meter.measure(testbed, |_| (0..count).map(|_| step()).sum()))
     }
 
-    /// The same for one request. `check` returns the work in a response.
+    /// Measures the repetition of one request. `check` returns the work in a response.
     pub(super) fn repeat_request<R: Request>(
         &mut self,
         count: u64,

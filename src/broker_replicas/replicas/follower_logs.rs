@@ -47,7 +47,7 @@ pub trait FollowerLogs {
 /// A partition, and the result of [`StreamedLogs::find`] for it. An outdated one costs only time.
 pub type StreamedLog = (PartitionKey, Token);
 
-/// The same logs for a stream, which appends records before the previous ones are durable.
+/// A follower's logs for a stream, which appends records before the previous ones are durable.
 pub trait StreamedLogs: FollowerLogs {
     /// The partition's log, or [`Token::NONE`].
     fn find(&self, key: PartitionKey) -> Token;

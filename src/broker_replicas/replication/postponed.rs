@@ -14,7 +14,7 @@ pub(super) struct Postponed {
     partitions: VecDeque<ReplicaPartition>,
     /// If the first of them was divided, the offset after its records that were handed out.
     divided_at: Option<Offset>,
-    /// The same for the first partition of the last [`Self::take`].
+    /// If the last [`Self::take`] began with a divided partition, the offset at which it continued.
     continued: Option<(PartitionKey, Offset)>,
     /// Whether the latest results came from here, and not straight from a response.
     is_source: bool,

@@ -75,7 +75,7 @@ impl CreationQueue {
         }
     }
 
-    /// The same for a topic with its own partition count, replication factor and configs.
+    /// Queues the creation of a topic with its own partition count, replication factor and configs.
     pub(crate) fn enqueue_defined(
         &mut self,
         now: Instant,

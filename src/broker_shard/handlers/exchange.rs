@@ -555,12 +555,12 @@ impl Exchange<'_> {
         self.requests.server_mut().count_errors::<R>(self.id, slice);
     }
 
-    /// The same for errors that another thread has counted.
+    /// Adds the errors that another thread has counted to the request's metrics.
     pub(super) fn count_tally(&mut self, errors: &ErrorTally) {
         self.requests.server_mut().count_tally(self.id, errors);
     }
 
-    /// The same for a list of error codes.
+    /// Adds a list of error codes to the request's metrics.
     pub fn count_error_codes(&mut self, codes: &[ErrorCode]) {
         self.requests.server_mut().count_error_codes(self.id, codes);
     }
@@ -668,7 +668,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// The same for a frame whose errors have been counted.
+    /// Responds with an encoded frame whose errors have been counted.
     pub fn respond_counted(&mut self, errors: &ErrorTally, frame: Bytes) {
         self.count_tally(errors);
         self.requests.respond_throttled(&mut self.cx, self.id, frame);

@@ -56,7 +56,7 @@ pub(super) fn deadline_ms(config: &LogConfig, dirty: &[Segment]) -> Option<i64> 
     dirty.iter().filter_map(deadline).min()
 }
 
-/// The same for one segment. Its modification time stands in for a missing timestamp.
+/// When a segment is due for compaction. Its modification time stands in for a missing timestamp.
 pub(super) fn deadline_of(config: &LogConfig, segment: &Segment, first_timestamp: i64) -> i64 {
     let written_ms = if first_timestamp > 0 { first_timestamp } else { segment.modified_ms };
     written_ms.saturating_add(config.max_compaction_lag_ms)

@@ -24,7 +24,7 @@ const SAMPLE_SLOTS_MAX: u32 = 3;
 const BUSY_FACTOR: f32 = 2.0;
 /// The reports over which the recent traffic is averaged.
 const RECENT_REPORTS: f32 = 8.0;
-/// The same for the usual traffic.
+/// The reports over which the usual traffic is averaged.
 const USUAL_REPORTS: u16 = 120;
 
 /// Judges a leader's late marks for one group.

@@ -414,7 +414,7 @@ impl<K: Managed> Groups<K> {
         self.update_epoch_with(cx, must_bump, details);
     }
 
-    /// The same, with new values for the other fields of the epoch's record.
+    /// Updates the group epoch, with new values for the other fields of its record.
     pub(crate) fn update_epoch_with(
         &mut self,
         cx: Context<'_>,

@@ -98,7 +98,7 @@ impl Offsets {
         self.by_group.get_key_value(group).map_or_else(|| group.into(), |(id, _)| id.clone())
     }
 
-    /// The same for the name of a topic in a group.
+    /// A topic's name, which shares its memory with the group's stored offsets if possible.
     pub(crate) fn topic_name(&self, group: &str, topic: &str) -> Str {
         let stored = self.of(group).and_then(|it| it.find_key(|key| compare_names(&key.0, topic)));
         stored.map_or_else(|| topic.into(), |(name, _)| name.clone())

@@ -30,7 +30,8 @@ pub(crate) type Operations = Vec<(Partition, Operation)>;
 pub(crate) struct Progress {
     /// The group epoch and the version of its partitions at which nothing was left to initialize.
     initialized_at: Option<(i32, u64)>,
-    /// The same for which the target assignment had every initialized partition.
+    /// The group epoch and the version of its partitions at which the target assignment had every
+    /// initialized partition.
     assigned_at: Option<(i32, u64)>,
     /// When a failed initialization may be repeated.
     pub(crate) retry_at: Option<Instant>,

@@ -38,7 +38,7 @@ impl<S: Default> Server<S> {
         R::visit_error_codes(response, &mut |code| self.count_error(request, code));
     }
 
-    /// The same for a response with this many error codes, all of them NONE.
+    /// Counts this many error codes of a response, all of them NONE.
     #[inline]
     pub fn count_successes(&mut self, request: Token, count: usize) {
         if self.metrics.is_enabled()
@@ -48,12 +48,12 @@ impl<S: Default> Server<S> {
         }
     }
 
-    /// The same for these error codes of a response.
+    /// Counts these error codes of a response.
     pub fn count_error_codes(&mut self, request: Token, codes: &[ErrorCode]) {
         codes.iter().for_each(|code| self.count_error(request, *code));
     }
 
-    /// The same for errors that were counted elsewhere.
+    /// Adds the errors of a response that were counted elsewhere.
     pub fn count_tally(&mut self, request: Token, tally: &ErrorTally) {
         tally.0.iter().for_each(|(code, times)| self.count_failure(request, *code, *times));
     }

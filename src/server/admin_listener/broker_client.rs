@@ -82,7 +82,7 @@ impl BrokerClient {
         self.on_each(ids, &|it| cluster_query::clients(it, window, REQUEST_TIMEOUT))
     }
 
-    /// The same for the clients of a topic, or the topics of a client.
+    /// Asks each broker for the clients of a topic, or the topics of a client.
     pub(crate) fn topic_clients(
         &self,
         ids: &[NodeId],

@@ -21,7 +21,7 @@ pub(crate) fn run_script(broker: &Broker, script: &str) {
     run_script_of("GroupScript", broker, script);
 }
 
-/// The same for a subclass.
+/// Runs a script with `GroupScript` or one of its subclasses.
 #[track_caller]
 pub(crate) fn run_script_of(class: &str, broker: &Broker, script: &str) {
     let mut command = quick_java(class);

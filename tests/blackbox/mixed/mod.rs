@@ -82,7 +82,7 @@ impl MixedCluster {
         self.settle();
     }
 
-    /// The same on a newly formatted directory. In a dynamic quorum the node becomes an observer.
+    /// Replaces a node on a newly formatted directory. In a dynamic quorum it becomes an observer.
     pub fn replace_disk(&mut self, id: i32, program: &Program) {
         self.note(&format!("replacing node {id} and its disk with {program:?}"));
         self.node(id).stop();

@@ -46,7 +46,7 @@ pub enum Focus {
     /// Storage events combined with replication, also with its own seeds.
     #[value(skip)]
     Storage,
-    /// The same with tiered storage instead of compaction.
+    /// Storage events combined with replication, with tiered storage instead of compaction.
     #[value(skip)]
     Tiering,
     /// Storage events on logs that are synced through journals.
@@ -67,10 +67,11 @@ pub enum Focus {
     /// One broker is sick but has not exited, or all restart in turn, also with its own seeds.
     #[value(skip)]
     Degraded,
-    /// The same clusters without a sick broker, so that any demotion is a failure.
+    /// The clusters of `Degraded` without a sick broker, so that any demotion is a failure.
     #[value(skip)]
     Healthy,
-    /// The same clusters with several faults, once with demotions and once with reports only.
+    /// The clusters of `Degraded` with several faults, once with demotions and once with reports
+    /// only.
     #[value(skip)]
     Paired,
 }

@@ -8,7 +8,7 @@ use sim::single::run;
 
 /// `cargo xtask sim` runs more.
 const SEEDS: u64 = 50;
-/// The same for clusters of several nodes.
+/// The seeds for clusters of several nodes.
 const CLUSTER_SEEDS: u64 = 10;
 
 #[test]

@@ -46,7 +46,7 @@ fn brokers(
     cluster
 }
 
-/// The same with the topic `t`, after their first round trips.
+/// Three brokers with the topic `t`, after their first round trips.
 fn cluster(
     data_shards: u16,
     round_trip_ms: u64,

@@ -50,7 +50,7 @@ impl Connections {
         Self { bootstrap, settings, addresses, open, opened: 0, timed_out }
     }
 
-    /// The same brokers, without any open connection.
+    /// A copy that knows these brokers, but has no open connection.
     pub(super) fn fork(&self) -> Self {
         let fork = Self::new(self.bootstrap.clone(), self.settings.clone());
         Self { addresses: self.addresses.clone(), opened: self.opened, ..fork }

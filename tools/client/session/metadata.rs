@@ -89,7 +89,7 @@ pub fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (Str, Vec<i32>
     topics.map(|topic| (topic[0].0.clone(), topic.iter().map(|(_, index)| *index).collect()))
 }
 
-/// The same partition in the form of `cluster_state`.
+/// Converts a partition to the form of `cluster_state`.
 pub fn partition_id((topic, index): &Partition) -> (Arc<str>, i32) {
     ((**topic).into(), *index)
 }

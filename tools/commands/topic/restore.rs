@@ -43,7 +43,7 @@ pub(crate) struct Restore {
     /// A server.properties with this cluster's rsm.config.* settings.
     #[arg(long, value_name = "FILE")]
     server_config: PathBuf,
-    /// The same for the old cluster, if its bucket, prefix or keys differ.
+    /// A server.properties of the old cluster, if its bucket, prefix or keys differ.
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
     /// The id of the old topic, if the bucket has several of this name.

@@ -64,7 +64,7 @@ spec:
           args: [{{ $zoneLabel | quote }}]
           env:
             - {name: MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-          # The same as the node's, which keeps the pod's quality of service class.
+          # With the node's resources, the pod keeps its quality of service class.
           resources: {{- toYaml $pool.resources | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:

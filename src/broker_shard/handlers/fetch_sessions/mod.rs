@@ -263,7 +263,7 @@ impl Sessions {
         Ok(Box::new(cached))
     }
 
-    /// The same for the session of a follower whose connection moves.
+    /// Gives up the session of a follower whose connection moves to another shard.
     #[cold]
     pub(crate) fn release_bound(&mut self, connection: SocketId) -> Option<Box<dyn Any + Send>> {
         let id = self.followers.remove(&connection)?;

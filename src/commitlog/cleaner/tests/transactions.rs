@@ -377,7 +377,7 @@ fn the_batch_at_the_high_watermark_is_retained() {
     }
 }
 
-/// The same log, as if its process had been killed now.
+/// A copy of the log, as if its process had been killed now.
 fn interrupted(ledger: &Ledger) -> Ledger {
     let mut again = Ledger {
         bench: Bench::create(ledger.config.clone()),

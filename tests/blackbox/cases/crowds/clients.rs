@@ -127,7 +127,7 @@ impl Crowd<'_> {
         Ok(self.ask(version, std::slice::from_ref(request))?.remove(0))
     }
 
-    /// The same, but repeats the request while its errors are retriable, and stops at others.
+    /// Repeats a request while its errors are retriable, and stops at others.
     pub(super) fn insist<R>(&mut self, version: i16, request: &R) -> Result<R::Response, Stopped>
     where
         R: Request<Response: Codes>,

@@ -207,7 +207,7 @@ pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     get_with(port, path, "")
 }
 
-/// The same with header lines.
+/// Like [`get`], with header lines.
 fn get_with(port: u16, path: &str, headers: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (connection::open_tcp(port).ok()?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).ok()?;

@@ -16,7 +16,7 @@ from node import LOGS, ZONE
 
 # The producer's longest wait while nodes stop in turn.
 SAFE_WAIT_S = 5
-# The same without safe stops. It covers the DNS cache and the client's timeouts.
+# The producer's longest wait without safe stops. It covers the DNS cache and client timeouts.
 OUTAGE_WAIT_S = 120
 USER = 1_000_680_000
 PASSWORD = "for-the-metrics"

@@ -30,7 +30,7 @@ struct Node {
     reachable_at: Instant,
     /// Until when other clients may hold the memory for data requests.
     data_busy_until: Instant,
-    /// The same for requests of any kind.
+    /// Until when other clients may hold the memory for requests of any kind.
     busy_until: Instant,
 }
 

@@ -53,7 +53,7 @@ struct Member {
     owned: Assignment,
     /// When it sent the last heartbeat that the coordinator accepted.
     renewed_at: Option<Instant>,
-    /// The same for the last one that left it nothing to revoke.
+    /// When it sent the last accepted heartbeat that left it nothing to revoke.
     settled_at: Instant,
     /// Since when another member is known to have one of its partitions.
     displaced_at: Option<Instant>,

@@ -30,7 +30,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// The same for the topics of the transactional workload.
+/// Compares the replicas of the topics of the transactional workload.
 pub(crate) fn check_transactional(
     world: &mut World<Message>,
     image: &Image,

@@ -15,7 +15,7 @@ pub(super) enum Trouble {
     Sick(Sickness),
     /// Other nodes cannot reach its client port, but clients can.
     ProbesBlocked,
-    /// The same for all brokers of its zone, or for all brokers.
+    /// Other nodes cannot reach the client ports in its zone, or in all zones, but clients can.
     ZoneProbesBlocked,
     AllProbesBlocked,
     /// It stops once, for less than a session.
