@@ -13,6 +13,7 @@
 //! Depends on: `base`, `bytes`. Deliberately absent: Kafka's protocol and file formats.
 
 mod computation;
+mod disk_budget;
 mod effect;
 mod event;
 mod file;
@@ -25,6 +26,7 @@ mod tls;
 mod tuning;
 
 pub use computation::Computation;
+pub use disk_budget::{ClassLimits, DiskAccount, DiskBudget, OPERATION_BYTES_MIN, WorkClass};
 pub use effect::{Effect, Effects, Lane, Report};
 pub use event::Event;
 pub use file::{

@@ -2,7 +2,7 @@
 
 use base::Duration;
 
-use crate::Space;
+use crate::{DiskBudget, Space};
 
 /// The measurements of one core.
 #[derive(Clone, Debug, Default)]
@@ -71,6 +71,9 @@ pub struct ColdReads {
 pub struct IoRates {
     /// By log directory, for the whole node.
     pub disks: Vec<DiskLimits>,
+    /// For the background work that the driver performs, by log directory. They are the same
+    /// budgets for as long as the node runs.
+    pub budgets: Vec<DiskBudget>,
     /// For freeing discarded files, by log directory.
     pub removals: Vec<Option<u64>>,
     /// For the sends from the disk of each of the core's connections.

@@ -53,6 +53,16 @@ impl SharedRate {
         })
     }
 
+    /// Counts usage that is about to begin. Returns the time until all earlier usage is paid.
+    pub fn reserve(&self, now: Instant, amount: usize) -> Duration {
+        self.0.with(|State { meter, total, .. }| {
+            let wait = meter.delay(now);
+            *total += amount as u64;
+            meter.record(now, amount as f64);
+            wait
+        })
+    }
+
     /// All that was recorded and taken so far, with or without a limit.
     pub fn total(&self) -> u64 {
         self.0.with(|state| state.total)

@@ -21,12 +21,17 @@ const REQUESTS_MAX: f64 = 192.0;
 /// With these factors, a disk under excess demand is slow in about one of five intervals.
 const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 1.1;
+const CALM_INCREASE: f64 = 2.0;
 /// A limit on bytes does not rise beyond this multiple of their rate.
 const HEADROOM: f64 = 4.0;
 /// After this time without a slow interval, a limit that is in use doubles with each.
 const CALM_AFTER: Duration = Duration::from_secs(2);
 /// After this time without use, it starts again from the floor.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
+/// The lowest shared rate, in bytes per second. Each class of work has its floor besides.
+const SHARED_RATE_MIN: f64 = (1 << 20) as f64;
+/// Up to this shared rate, the work is as good as confined to its floors.
+const SHARED_RATE_LOW: f64 = 4.0 * SHARED_RATE_MIN;
 /// The kernel would let a thread that creates or removes logs keep a shard's CPU for milliseconds.
 const METADATA_SLICE: Duration = Duration::from_micros(200);
 /// A disk with a higher base latency would be idle for long during the round trips of a sync.
@@ -41,6 +46,10 @@ pub(crate) struct Demand {
     pub(crate) compaction_floor: Option<u64>,
     /// What compactions have read and written since the node's start.
     pub(crate) compacted_bytes: u64,
+    /// Whether there are producers to protect. Otherwise, background work has no limits.
+    pub(crate) is_busy: bool,
+    /// See [`io_api::DiskBudget::transferred_bytes`].
+    pub(crate) transferred_bytes: u64,
     /// Whether appends are about to wait for write-back, so that its throughput matters most.
     pub(crate) is_behind: bool,
 }
@@ -53,6 +62,7 @@ pub(crate) struct DiskLatency {
     base: Duration,
     /// `None` until the first adjustment.
     requests: Option<f64>,
+    background: BackgroundRate,
     reads: ByteLimit,
     compactions: ByteLimit,
     calm_at: Instant,
@@ -63,6 +73,48 @@ pub(crate) struct DiskLatency {
     saturated_until: Instant,
     saturated_time: Duration,
     behind_until: Instant,
+}
+
+/// The rate that the classes of background work share, in bytes per second.
+#[derive(Debug, Default)]
+struct BackgroundRate {
+    limit: f64,
+    /// What the work has reached in the last interval, with its floors.
+    reached: f64,
+    /// [`Demand::transferred_bytes`] at the end of that interval.
+    bytes: u64,
+}
+
+impl BackgroundRate {
+    fn limit(&self) -> f64 {
+        self.limit.max(SHARED_RATE_MIN)
+    }
+
+    fn end_interval(&mut self, elapsed: Duration, bytes: u64) {
+        self.reached = bytes.saturating_sub(self.bytes) as f64 / elapsed.as_secs_f64();
+        self.bytes = bytes.max(self.bytes);
+    }
+
+    /// Whether lower limits could not shorten the disk's queue.
+    fn is_lowest(&self, demand: Demand) -> bool {
+        self.reached == 0.0 || demand.is_busy && self.limit <= SHARED_RATE_LOW
+    }
+
+    /// An interval with little work says little about the disk, so it at most halves the start.
+    fn on_slow_interval(&mut self) {
+        self.limit = self.reached.clamp(self.limit() / 2.0, self.limit()) * DECREASE;
+    }
+
+    fn on_fast_interval(&mut self, elapsed: Duration, is_calm: bool) {
+        self.limit = if self.limit() >= self.reached * HEADROOM {
+            // An unused limit fades, so that new work does not begin with a burst.
+            self.limit() / (1.0 + elapsed.as_secs_f64())
+        } else if is_calm {
+            self.limit().max(self.reached) * CALM_INCREASE
+        } else {
+            self.limit() * INCREASE
+        };
+    }
 }
 
 /// A limit in bytes per second that follows the latency.
@@ -139,6 +191,17 @@ impl DiskLatency {
         }
     }
 
+    /// The bytes per second that the classes of background work share.
+    pub(crate) fn shared_rate(&self) -> f64 {
+        self.background.limit()
+    }
+
+    /// The size of the reads of a class: what the disk transfers during a step that is not slow.
+    /// A distant disk thus gets the large reads that it needs, and a narrow one a short queue.
+    pub(crate) fn read_bytes(&self, floor: u64) -> u64 {
+        (self.background.reached.max(floor as f64) * self.target().as_secs_f64()).ceil() as u64
+    }
+
     /// The limit on compactions, in bytes per second.
     pub(crate) fn compaction_rate(&self, demand: Demand) -> Option<f64> {
         self.compactions.above(demand.compaction_floor)
@@ -182,17 +245,22 @@ impl DiskLatency {
         self.reads.end_interval(now, elapsed, sample.read_bytes, demand.read_floor);
         let (bytes, floor) = (demand.compacted_bytes, demand.compaction_floor);
         self.compactions.end_interval(now, elapsed, bytes, floor);
-        let increase = if now >= self.calm_at { 2.0 } else { INCREASE };
+        self.background.end_interval(elapsed, demand.transferred_bytes);
+        let is_calm = now >= self.calm_at;
+        let increase = if is_calm { CALM_INCREASE } else { INCREASE };
         let Some(latency) = latency else {
             // The compaction of a cached log has no steps.
             if !is_stalled {
                 self.compactions.increase(increase);
+                self.background.on_fast_interval(elapsed, is_calm);
             }
             return;
         };
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL);
-        let is_at_floor =
-            requests < 2.0 && self.reads.is_at_floor() && self.compactions.is_at_floor();
+        let is_at_floor = requests < 2.0
+            && self.background.is_lowest(demand)
+            && self.reads.is_at_floor()
+            && self.compactions.is_at_floor();
         self.learn_base(
             latency,
             observed * u32::from(is_slow),
@@ -203,6 +271,7 @@ impl DiskLatency {
             // The queue is in proportion to the requests, so one step can end a long one.
             let factor = DECREASE.min(self.target().div_duration_f64(latency));
             self.requests = Some((requests * factor).max(1.0));
+            self.background.on_slow_interval();
             self.reads.decrease();
             self.compactions.decrease();
             return;
@@ -210,6 +279,7 @@ impl DiskLatency {
         if is_limited {
             self.requests = Some((requests * increase).min(REQUESTS_MAX));
         }
+        self.background.on_fast_interval(elapsed, is_calm);
         self.reads.increase(increase);
         self.compactions.increase(increase);
     }
@@ -234,6 +304,8 @@ mod tests {
         read_floor: Some(5 * MB),
         compaction_floor: Some(5 * MB),
         compacted_bytes: 0,
+        is_busy: true,
+        transferred_bytes: 0,
         is_behind: false,
     };
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
 use commitlog::DiskPace;
-use io_api::Space;
+use io_api::{DiskBudget, Space};
 
 use super::Resources;
 use super::checkpoint_turns::CheckpointTurns;
@@ -49,6 +49,7 @@ pub(crate) struct LogBudgets {
 #[derive(Debug)]
 pub(crate) struct DiskBudgets {
     pub(crate) load: Locked<DiskLoad>,
+    pub(crate) background: DiskBudget,
     pub(crate) dirty_bytes: SharedMemory,
     /// The first shard creates it.
     pub(crate) rounds: OnceLock<Arc<Locked<Rounds>>>,
@@ -91,6 +92,7 @@ impl LogBudgets {
         let own_dirty_bytes = cap / shards / OWN_DIRTY_DIVISOR;
         let disk = |_| DiskBudgets {
             load: Locked::default(),
+            background: DiskBudget::default(),
             dirty_bytes: SharedMemory::new((cap - shards * own_dirty_bytes) as usize),
             rounds: OnceLock::new(),
             creations: SharedMemory::new(30),

@@ -17,6 +17,7 @@
 //! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
 
 mod election_pause;
+mod floors;
 mod pacer;
 mod rates;
 mod report;
@@ -26,9 +27,10 @@ mod write_back;
 
 use base::{Duration, Instant, Token};
 use commitlog::LogEffects;
-use io_api::{DiskSample, IoRates, IoSample, Tunable};
+use io_api::{ClassLimits, DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
+use self::floors::Conditions;
 pub(super) use self::pacer::FileWorkPacer;
 use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;
@@ -109,7 +111,10 @@ impl Scheduler {
             election_pause: ElectionPause::of(setup),
             is_memory_short: false,
             directories: vec![Directory::default(); budgets.disks.len()],
-            rates: IoRates::default(),
+            rates: IoRates {
+                budgets: budgets.disks.iter().map(|it| it.background.clone()).collect(),
+                ..IoRates::default()
+            },
             sampled_at: Instant::ZERO,
         }
     }
@@ -152,11 +157,25 @@ impl Scheduler {
                         .defers_work
                         .then(|| rates::compaction_floor(it.write_rate, floor)),
                     compacted_bytes,
+                    is_busy: is_busy(&it.write_rate),
+                    transferred_bytes: budgets.background.transferred_bytes(),
                     is_behind,
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
                 it.observe(now, load);
                 let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
+                let conditions = Conditions {
+                    write_rate: it.write_rate,
+                    live_rate,
+                    removal_backlog: backlog,
+                    is_busy: demand.is_busy,
+                    is_saturated: it.is_saturated,
+                    has_space: has_space(index),
+                };
+                budgets.background.set(now, load.latency.shared_rate(), |class| {
+                    let floor = floors::floor(class, conditions, &setup.config)?;
+                    Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
+                });
                 let rate = it
                     .defers_work
                     .then(|| rates::removals(it.write_rate, backlog, it.is_saturated));
