@@ -74,8 +74,6 @@ pub struct IoRates {
     /// For the background work that the driver performs, by log directory. They are the same
     /// budgets for as long as the node runs.
     pub budgets: Vec<DiskBudget>,
-    /// For freeing discarded files, by log directory.
-    pub removals: Vec<Option<u64>>,
     /// For the sends from the disk of each of the core's connections.
     pub cold_reads: Option<u64>,
     /// For the bytes that the node's copies to remote storage read and send.

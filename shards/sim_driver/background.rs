@@ -5,7 +5,9 @@
 //! page cache, so all file reads for sends count as cold, and none is postponed.
 
 use base::{Duration, Instant};
-use io_api::{ColdReads, DiskSample, DiskStall, IoRates, IoSample, RemoteOperation, Space};
+use io_api::{
+    ColdReads, DiskSample, DiskStall, IoRates, IoSample, RemoteOperation, Space, WorkClass,
+};
 
 /// The longest time that a rate may need for the pending removals.
 const REMOVAL_SECONDS_MAX: u64 = 30;
@@ -57,7 +59,7 @@ impl Background {
 
     pub(crate) fn set_rates(&mut self, rates: &IoRates) {
         self.rates.clone_from(rates);
-        let mut all = rates.removals.iter().chain([&rates.cold_reads, &rates.uploads]);
+        let mut all = [&rates.cold_reads, &rates.uploads].into_iter();
         assert!(all.all(|it| *it != Some(0)), "background work starves: {rates:?}");
         let needed = self.pending_removal_bytes / REMOVAL_SECONDS_MAX;
         assert!(self.removal_rate().is_none_or(|it| it >= needed), "removals lag: {rates:?}");
@@ -74,6 +76,6 @@ impl Background {
     }
 
     fn removal_rate(&self) -> Option<u64> {
-        *self.rates.removals.first()?
+        self.rates.budgets.first()?.floor(WorkClass::Removals)
     }
 }

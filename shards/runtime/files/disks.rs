@@ -120,7 +120,9 @@ impl Disks {
     }
 
     pub(crate) fn limit(&self, rates: &IoRates) {
-        self.disks.iter().zip(&rates.removals).for_each(|(disk, it)| disk.reclaimer.set_rate(*it));
+        for (disk, budget) in self.disks.iter().zip(&rates.budgets) {
+            disk.reclaimer.set_budget(budget);
+        }
         self.disks.iter().zip(&rates.disks).for_each(|(disk, it)| disk.throttle.set_limits(*it));
     }
 

@@ -1,4 +1,4 @@
-//! Removes discarded files at the rate that the scheduler sets (decision 0075).
+//! Removes discarded files within the budget of their log directory (decision 0113).
 //!
 //! Freeing gigabytes at once keeps a disk busy with discards, and a core with the page cache. A
 //! file keeps its name until its turn, so that a killed process has little to free before it exits.
@@ -8,10 +8,11 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use base::{Duration, Instant};
+use io_api::{DiskAccount, DiskBudget, WorkClass};
 use uring::{JobQueue, UnlinkedFile};
 
 use super::shortages::despite_shortages;
@@ -28,22 +29,22 @@ pub(super) struct Reclaimer {
     jobs: JobQueue,
     files: AtomicUsize,
     bytes: AtomicU64,
-    /// In bytes per second.
-    rate: AtomicU64,
+    /// There is no limit until the scheduler has passed its budget.
+    account: OnceLock<DiskAccount>,
 }
 
 impl Reclaimer {
     /// `jobs` runs one job at a time.
     pub(super) fn new(jobs: JobQueue) -> Self {
-        Self { jobs, files: 0.into(), bytes: 0.into(), rate: u64::MAX.into() }
+        Self { jobs, files: 0.into(), bytes: 0.into(), account: OnceLock::new() }
     }
 
     pub(super) fn pending_bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 
-    pub(super) fn set_rate(&self, rate: Option<u64>) {
-        self.rate.store(rate.unwrap_or(u64::MAX), Relaxed);
+    pub(super) fn set_budget(&self, budget: &DiskBudget) {
+        self.account.get_or_init(|| budget.account(WorkClass::Removals));
     }
 
     /// Queues a file or directory, or returns false if the caller must remove it. It may wait for
@@ -103,8 +104,9 @@ impl Reclaimer {
 
     /// Waits until the `freed` bytes are paid for at the current rate.
     fn pause(&self, started: Instant, freed: u64, shared: &Shared) {
-        while let time = Duration::from_secs_f64(freed as f64 / self.rate.load(Relaxed) as f64)
-            && let left = (started + time).since(shared.clock().mono())
+        let Some(account) = self.account.get() else { return };
+        account.charge(started, freed as usize);
+        while let left = account.delay(shared.clock().mono())
             && !left.is_zero()
             && !is_shutting_down(shared)
         {

@@ -305,10 +305,13 @@ fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
 fn discarded_files_are_freed_at_the_scheduled_rate() {
     let ((disk, machine), dir) = (Shard::new(), disk_dir());
     let ((sender, samples), (lift, lifted)) = (channel(), channel::<()>());
+    let budget = io_api::DiskBudget::default();
     let scheduler = fixture::scheduler(move |sample| {
         let _ = sender.send(sample.disks[0]);
         let is_limited = lifted.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty);
-        io_api::IoRates { removals: vec![is_limited.then_some(1)], ..Default::default() }
+        let limits = is_limited.then_some(io_api::ClassLimits { floor: 1, read_bytes: 1 });
+        budget.set(io_api::Instant::ZERO, 1e12, |_| limits);
+        io_api::IoRates { budgets: vec![budget.clone()], ..Default::default() }
     });
     let settings = Settings { disks: vec![dir.path().into()], ..Settings::default() };
     let (node, path) = (start(vec![vec![machine, scheduler]], settings), dir.path().join("a"));

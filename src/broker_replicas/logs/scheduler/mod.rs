@@ -130,7 +130,6 @@ impl Scheduler {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let is_busy = |rate: &u64| *rate >= BUSY_RATE_MIN.get(setup.tuning).into();
         let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
-        self.rates.removals.clear();
         self.rates.disks.clear();
         for (index, it) in (0..).zip(&mut self.directories) {
             it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
@@ -163,11 +162,10 @@ impl Scheduler {
                 };
                 self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
                 it.observe(now, load);
-                let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
                 let conditions = Conditions {
                     write_rate: it.write_rate,
                     live_rate,
-                    removal_backlog: backlog,
+                    removal_backlog: load.removal_backlog(it.sample.pending_removal_bytes),
                     is_busy: demand.is_busy,
                     is_saturated: it.is_saturated,
                     has_space: has_space(index),
@@ -176,10 +174,6 @@ impl Scheduler {
                     let floor = floors::floor(class, conditions, &setup.config)?;
                     Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
                 });
-                let rate = it
-                    .defers_work
-                    .then(|| rates::removals(it.write_rate, backlog, it.is_saturated));
-                self.rates.removals.push(rate);
                 let logs_per_second = load.file_work.on_sample(now, work);
                 (
                     is_busy(&live_rate).then_some(logs_per_second),

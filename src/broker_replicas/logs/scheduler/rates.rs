@@ -5,8 +5,6 @@ use io_api::ColdReads;
 
 /// Each kind of work may be this many times as fast as the appends, so that it catches up.
 const CATCH_UP_FACTOR: u64 = 2;
-/// Deleted files are freed within this many seconds of the last deletion.
-const REMOVAL_SECONDS: u64 = 30;
 /// Reading and sending a segment of 1 GiB takes about a minute at this rate.
 const UPLOAD_RATE_MIN: u64 = 32 << 20;
 /// An older segment belongs to a backlog, which is copied at full speed.
@@ -21,11 +19,6 @@ const SATURATED_SLOWDOWN: u64 = 4;
 /// A slow disk leaves its readers this fraction of `corelane.cold.read.min.rate`. The whole
 /// default would be half of a small cloud volume.
 const DISK_FLOOR_DIVISOR: u64 = 10;
-
-pub(super) fn removals(write_rate: u64, backlog_bytes: u64, is_saturated: bool) -> u64 {
-    let seconds = REMOVAL_SECONDS * if is_saturated { SATURATED_SLOWDOWN } else { 1 };
-    backlog_bytes.div_ceil(seconds).max(write_rate * CATCH_UP_FACTOR)
-}
 
 pub(super) fn uploads(
     write_rate: u64,

@@ -1,5 +1,5 @@
 use base::{Offset, Uuid};
-use io_api::{ColdReads, Space};
+use io_api::{ColdReads, Space, WorkClass};
 
 use super::*;
 use crate::fixture::Fixture;
@@ -63,7 +63,8 @@ fn only_a_busy_directory_with_space_defers_seals_and_removals() {
     ] {
         node.has_space = has_space;
         let rates = node.run(tenths, write_rate);
-        assert_eq!([0, 1].map(|it| rates.removals[it].is_some()), [defers, false]);
+        let is_limited = |it: usize| rates.budgets[it].floor(WorkClass::Removals).is_some();
+        assert_eq!([0, 1].map(is_limited), [defers, false]);
         node.other.maintenance.retain_running(|_| false);
         node.other.maintenance.push(0, LOG, ());
         assert_eq!(node.other.next_maintained(node.now, drop).is_none(), defers);
@@ -75,7 +76,8 @@ fn removals_end_within_thirty_seconds_and_outrun_the_appends() {
     let mut node = Node::new("");
     for (pending, expected) in [(0, 20), (3_000, 100), (5, 100), (6_000, 200), (0, 20), (30, 20)] {
         node.sample.disks[0].pending_removal_bytes = pending * MB;
-        assert_eq!(node.run(10, 10 * MB).removals[0], Some(expected * MB), "{pending}");
+        let floor = node.run(10, 10 * MB).budgets[0].floor(WorkClass::Removals);
+        assert_eq!(floor, Some(expected * MB), "{pending}");
     }
 }
 
@@ -99,13 +101,16 @@ fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     node.sample.disks[0].started_steps = 1;
     let rates = node.run(10, 8 * MB);
     assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
-    assert_eq!([rates.removals[0], rates.uploads], [50 * MB, (8 << 20) + 16 * MB].map(Some));
+    assert_eq!(
+        [rates.budgets[0].floor(WorkClass::Removals), rates.uploads],
+        [50 * MB, (8 << 20) + 16 * MB].map(Some)
+    );
     assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
     assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);
     assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
     node.has_space = false;
     let rates = node.run(1, 8 * MB);
-    assert_eq!([rates.removals[0], rates.uploads], [None; 2]);
+    assert_eq!([rates.budgets[0].floor(WorkClass::Removals), rates.uploads], [None; 2]);
 }
 
 #[test]
