@@ -1,6 +1,6 @@
 //! The budgets that a node's data shards share. `docs/contributing/resources.md` lists them.
 
-mod checkpoint_turns;
+mod checkpoint_demands;
 pub(crate) mod disk_latency;
 pub(crate) mod disk_load;
 pub(crate) mod file_work_rate;

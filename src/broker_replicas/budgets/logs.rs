@@ -10,7 +10,7 @@ use commitlog::DiskPace;
 use io_api::{DiskBudget, Space};
 
 use super::Resources;
-use super::checkpoint_turns::CheckpointTurns;
+use super::checkpoint_demands::CheckpointDemands;
 use super::disk_load::DiskLoad;
 use super::rounds::Rounds;
 
@@ -63,8 +63,8 @@ pub(crate) struct DiskBudgets {
     pub(crate) file_work: SharedRate,
     /// The bytes that compactions read and write.
     pub(crate) compaction: DiskPace,
-    /// The turns for segment checkpoints.
-    pub(crate) checkpoints: Locked<CheckpointTurns>,
+    /// The logs that are due for a segment checkpoint.
+    pub(crate) checkpoints: Locked<CheckpointDemands>,
 }
 
 impl LogBudgets {

@@ -1,15 +1,17 @@
 //! Chooses the logs that write a segment checkpoint, and when (decision 0089).
 //!
 //! In each interval a log directory has a number of checkpoints that grows with its write rate.
-//! They go to the logs with the most unverified bytes on any shard, and are spread evenly.
+//! They go to the logs with the most unverified bytes on any shard, and the directory's budget
+//! spreads them evenly.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Token, millis};
-use io_api::{Tunable, Tuning};
+use base::{Instant, Token, millis};
+use io_api::{Tunable, Tuning, WorkClass};
 
 use super::log_set::LogSet;
+use super::scheduler::{CHECKPOINT_BYTES, checkpoints_per_interval};
 use super::table::LogTable;
 use crate::context::Context;
 use crate::setup::Setup;
@@ -21,12 +23,6 @@ const PRODUCERS_PER_PAGE: u64 = 32;
 /// The intervals that a log with the minimum waits. With more bytes it waits proportionally less.
 const INTERVALS_MAX: u64 = 64;
 const INTERVALS_MIN: u64 = 2;
-/// The checkpoints of a directory per interval, however little it writes.
-const PER_INTERVAL_MIN: u64 = 20;
-/// A checkpoint takes about eight operations of the disk, so this is one per MiB.
-const WRITTEN_BYTES_PER_CHECKPOINT: u64 = 8 << 20;
-/// A saturated disk gets this fraction of them. A lasting overload must not stop them altogether.
-const SATURATED_DIVISOR: u32 = 4;
 const LOGS_PER_TURN: Tunable = Tunable::new("logs checked for checkpoints", 1, 512);
 
 /// One shard's part of the schedule.
@@ -45,7 +41,6 @@ struct Directory {
     /// The logs that the running scan has found to be due, with their unverified bytes.
     due: Vec<(Reverse<u32>, Token)>,
     planned: VecDeque<Token>,
-    spacing: Duration,
     /// The turn that is reserved for the first planned log.
     turn_at: Option<Instant>,
     running: Option<Token>,
@@ -106,12 +101,9 @@ impl SegmentCheckpoints {
                 self.waits.remove(token);
             }
             if directory.turn_at.is_none() && !directory.planned.is_empty() {
-                let turns = &setup.shared.logs.disks[usize::from(index)].checkpoints;
-                let spacing = match logs.scheduler.is_saturated(index) {
-                    true => directory.spacing * SATURATED_DIVISOR,
-                    false => directory.spacing,
-                };
-                directory.turn_at = Some(turns.with(|it| it.reserve(now, spacing)));
+                let budget = &setup.shared.logs.disks[usize::from(index)].background;
+                let wait = budget.account(WorkClass::Checkpoints).charge(now, CHECKPOINT_BYTES);
+                directory.turn_at = Some(now + wait);
             }
             self.next_at = Instant::earliest([self.next_at, directory.turn_at]);
         }
@@ -136,21 +128,19 @@ impl Directory {
     /// Plans those of the due logs that are among the largest of all shards.
     fn plan(&mut self, setup: &Setup, now: Instant, index: u16, write_rate: u64) {
         let interval = millis(setup.config.simple.corelane_segment_checkpoint_interval_ms);
-        let written_bytes = (write_rate as f64 * interval.as_secs_f64()) as u64;
-        let count = PER_INTERVAL_MIN.max(written_bytes / WRITTEN_BYTES_PER_CHECKPOINT) as usize;
+        let count = checkpoints_per_interval(write_rate, &setup.config) as usize;
         let mut due = std::mem::take(&mut self.due);
         due.sort_unstable();
         due.truncate(count);
         let demand = (due.iter().map(|(bytes, _)| bytes.0).collect(), 2 * interval);
-        let turns = &setup.shared.logs.disks[usize::from(index)].checkpoints;
-        let others = turns.with(|it| it.exchange(now, setup.shard, demand));
+        let demands = &setup.shared.logs.disks[usize::from(index)].checkpoints;
+        let others = demands.with(|it| it.exchange(now, setup.shard, demand));
         let larger = |bytes: u32| -> usize {
             others.iter().map(|demand| demand.partition_point(|other| *other > bytes)).sum()
         };
         let ranked = due.into_iter().enumerate();
         let chosen = ranked.take_while(|(rank, (bytes, _))| rank + larger(bytes.0) < count);
         self.planned = chosen.map(|(_, (_, token))| token).collect();
-        self.spacing = interval.div_f64(count as f64);
     }
 }
 

@@ -31,6 +31,7 @@ use io_api::{ClassLimits, DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
 use self::floors::Conditions;
+pub(super) use self::floors::{CHECKPOINT_BYTES, checkpoints_per_interval};
 pub(super) use self::pacer::FileWorkPacer;
 use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;

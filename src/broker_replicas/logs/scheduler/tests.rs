@@ -82,6 +82,18 @@ fn removals_end_within_thirty_seconds_and_outrun_the_appends() {
 }
 
 #[test]
+fn checkpoints_follow_the_write_rate_and_a_saturated_disk_gets_a_quarter() {
+    for (write_rate, is_stalled, per_second) in
+        [(0, false, 4), (MB, false, 4), (800 << 20, false, 100), (MB, true, 1)]
+    {
+        let mut node = Node::new("");
+        node.sample.disks[0].started_steps = is_stalled.into();
+        let floor = node.run(30, write_rate).budgets[0].floor(WorkClass::Checkpoints);
+        assert_eq!(floor, Some(per_second * CHECKPOINT_BYTES as u64), "{write_rate}");
+    }
+}
+
+#[test]
 fn uploads_are_limited_unless_the_node_is_idle_or_has_a_backlog() {
     let limit = Some((32 << 20) + 2 * MB);
     for (write_rate, age, expected) in

@@ -8,13 +8,12 @@ use base::{Duration, Instant, ShardId, SortedMap};
 pub(crate) type Demand = Arc<[u32]>;
 
 #[derive(Debug, Default)]
-pub(crate) struct CheckpointTurns {
+pub(crate) struct CheckpointDemands {
     /// As of each shard's last scan, with the time at which that becomes outdated.
     demands: SortedMap<ShardId, (Demand, Instant)>,
-    next_at: Instant,
 }
 
-impl CheckpointTurns {
+impl CheckpointDemands {
     /// Replaces a shard's demand, and returns those of the others. A stuck shard loses its share.
     pub(crate) fn exchange(
         &mut self,
@@ -29,12 +28,5 @@ impl CheckpointTurns {
         let others = self.demands.values().map(|(demand, _)| Arc::clone(demand)).collect();
         self.demands.insert(shard, (demand, now + valid_for));
         others
-    }
-
-    /// Reserves the time for one checkpoint. The next one of any shard follows after `spacing`.
-    pub(crate) fn reserve(&mut self, now: Instant, spacing: Duration) -> Instant {
-        let at = self.next_at.max(now);
-        self.next_at = at + spacing;
-        at
     }
 }
