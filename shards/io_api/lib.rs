@@ -35,9 +35,10 @@ pub use file::{
 };
 pub use machine::{BUSY_SAMPLE_INTERVAL, Machine};
 pub use remote::{
-    DOWNLOADS_PER_READ, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
-    RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
-    RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX, UploadCheck,
+    DOWNLOADS_PER_READ, ReadPace, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind,
+    RemoteEvent, RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
+    RemoteStorage, RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
+    UploadCheck,
 };
 pub use schedule::{ColdReads, DiskLimits, DiskSample, DiskStall, IoRates, IoSample};
 pub use short_reads::{ExpectedRead, ListedSizes, ReadRetries};

@@ -129,13 +129,6 @@ pub struct SegmentDescription {
     pub leader_epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl SegmentDescription {
-    /// The age of the newest record when the copy started.
-    pub fn age(&self) -> Duration {
-        base::millis(self.event_timestamp_ms.saturating_sub(self.max_timestamp_ms).max(0))
-    }
-}
-
 /// A file that accompanies a segment's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RemoteIndex {
@@ -212,17 +205,21 @@ pub enum RemoteErrorKind {
 /// For drivers: receives the result of an operation, on any thread.
 pub type RemoteCallback = Box<dyn FnOnce(RemoteResult<RemoteOutcome>) + Send>;
 
+/// For drivers: charges the bytes that a copy is about to read from the local disk, on any thread.
+/// It returns the time that the copy must wait first.
+pub type ReadPace = Box<dyn Fn(usize) -> Duration + Send>;
+
 /// For drivers: performs operations on threads of its own.
 pub trait RemoteStorage: std::fmt::Debug + Send + Sync {
     /// Queues the operation without waiting for it.
-    fn submit(&self, segment: RemoteSegment, operation: RemoteOperation, done: RemoteCallback);
+    fn submit(
+        &self,
+        segment: RemoteSegment,
+        operation: RemoteOperation,
+        pace: ReadPace,
+        done: RemoteCallback,
+    );
 
     /// Changes the limits. Running operations continue.
     fn resize(&self, threads: RemoteThreads);
-
-    /// See [`crate::IoSample::oldest_upload`].
-    fn oldest_upload(&self) -> Option<Duration>;
-
-    /// See [`crate::IoRates::uploads`].
-    fn limit_uploads(&self, rate: Option<u64>);
 }

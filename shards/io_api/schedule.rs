@@ -13,8 +13,6 @@ pub struct IoSample {
     pub cold_reads: Option<ColdReads>,
     /// The total time of the core's long turns and late wake-ups since the previous sample.
     pub turn_delay: Duration,
-    /// The age of the oldest segment that the node is copying to remote storage, if there is one.
-    pub oldest_upload: Option<Duration>,
     /// The node's memory, of which the page cache counts as used. Only one core measures it.
     pub memory: Option<Space>,
     /// Whether other threads keep the core waiting for a CPU much of the time (decision 0060).
@@ -76,8 +74,6 @@ pub struct IoRates {
     pub budgets: Vec<DiskBudget>,
     /// For the sends from the disk of each of the core's connections.
     pub cold_reads: Option<u64>,
-    /// For the bytes that the node's copies to remote storage read and send.
-    pub uploads: Option<u64>,
 }
 
 /// The limits that keep the queue of one disk short. They are positive, and `None` is no limit.

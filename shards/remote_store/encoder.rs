@@ -16,7 +16,8 @@ use crate::source;
 const READ_BYTES_MAX: usize = 256 << 10;
 const ZSTD_LEVEL: i32 = 1;
 
-/// Called with the size of each read before it. It may wait, or end the copy with an error.
+/// Called before each step of a copy, with the bytes that it will read of the log. It may wait, or
+/// end the copy with an error.
 pub(crate) type Gate<'a> = &'a dyn Fn(usize) -> RemoteResult<()>;
 
 /// The content of `.indexes`, and the place of each index in it.

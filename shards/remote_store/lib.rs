@@ -15,7 +15,6 @@ mod encoder;
 mod encryption;
 mod opened;
 mod options;
-mod pacer;
 mod settings;
 mod source;
 mod store;

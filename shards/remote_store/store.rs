@@ -5,7 +5,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use base::{Map, TopicId};
+use base::{Burst, Duration, Instant, Map, SharedRate, TopicId};
 use bytes::Bytes;
 use io_api::{
     RemoteError, RemoteErrorKind, RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult,
@@ -16,10 +16,9 @@ use remote_format::{ChunkIndex, CustomMetadata, Manifest};
 
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::directory::Directory;
-use crate::encoder::{ChunkedLog, Indexes, PlainLog};
+use crate::encoder::{ChunkedLog, Gate, Indexes, PlainLog};
 use crate::encryption::KeyRing;
 use crate::opened::{Download, Opened, OpenedCache};
-use crate::pacer::UploadPacer;
 use crate::settings::{Compression, Provider, StoreSettings};
 use crate::{cloud, source};
 
@@ -31,9 +30,6 @@ const SAMPLE_NAMES: usize = 100;
 /// No object has this key, so reading it shows only whether that is permitted.
 const ABSENT_KEY: &str = "corelane-check";
 
-/// Called as a copy advances. An error ends the copy.
-pub(crate) type Proceed<'a> = &'a dyn Fn() -> RemoteResult<()>;
-
 /// The download of a manifest, whose result concurrent readers share.
 type Load = Arc<OnceLock<RemoteResult<Arc<Opened>>>>;
 
@@ -44,7 +40,9 @@ pub struct Store {
     keys: KeyRing,
     cache: Mutex<OpenedCache>,
     loads: Mutex<Map<RemoteSegment, Load>>,
-    pub(crate) pacer: Arc<UploadPacer>,
+    /// `upload.rate.limit.bytes.per.second`, in the time since `opened_at`.
+    upload_rate: SharedRate,
+    opened_at: std::time::Instant,
 }
 
 /// What a manifest says about its segment.
@@ -86,10 +84,11 @@ impl Store {
     /// The message names the setting that is invalid.
     pub fn open(settings: &StoreSettings) -> Result<Self, String> {
         let options = &settings.options;
-        let pacer = Arc::new(UploadPacer::new(settings.upload_rate_max));
+        let upload_rate = SharedRate::new(Burst::Saved(Duration::ZERO));
+        upload_rate.set_rate(Instant::ZERO, settings.upload_rate_max.map(|it| it as f64));
         let backend: Box<dyn Backend> = match settings.provider {
             Provider::Directory => Box::new(Directory::open(options)?),
-            provider => Box::new(cloud::open(provider, options, &pacer)?),
+            provider => Box::new(cloud::open(provider, options)?),
         };
         Ok(Self {
             settings: settings.clone(),
@@ -97,7 +96,8 @@ impl Store {
             keys: KeyRing::load(options)?,
             cache: Mutex::default(),
             loads: Mutex::default(),
-            pacer,
+            upload_rate,
+            opened_at: std::time::Instant::now(),
         })
     }
 
@@ -190,7 +190,7 @@ impl Store {
         size: u64,
         log: &mut dyn Read,
     ) -> RemoteResult<Option<Bytes>> {
-        self.copy(segment, upload, size, log, &|| Ok(()))
+        self.copy(segment, upload, size, log, &|_| Ok(()))
     }
 
     /// See [`RemoteOperation::Delete`]. Whatever the custom metadata says, it removes nothing
@@ -209,7 +209,7 @@ impl Store {
         &self,
         segment: &RemoteSegment,
         operation: &RemoteOperation,
-        proceed: Proceed<'_>,
+        proceed: Gate<'_>,
     ) -> RemoteResult<RemoteOutcome> {
         Ok(match operation {
             RemoteOperation::Copy(upload) => {
@@ -240,12 +240,11 @@ impl Store {
         upload: &SegmentUpload,
         size: u64,
         log: &mut dyn Read,
-        proceed: Proceed<'_>,
+        proceed: Gate<'_>,
     ) -> RemoteResult<Option<Bytes>> {
         let place = self.place(names::stem(segment));
-        let paced = self.pacer.begin_copy(upload.description.age());
         let put = |suffix, content: &mut dyn Content| {
-            proceed()?;
+            proceed(0)?;
             self.with_key("write", &place, suffix, |key| self.backend.put(key, content))
         };
         let (key, encryption) = self.keys.generate()?.unzip();
@@ -259,8 +258,9 @@ impl Store {
         log.read_exact(&mut header).map_err(source::error)?;
         let compresses = header.get(CODEC_POSITION).is_some_and(|it| self.compresses(*it));
         let gate = |bytes| {
-            paced.wait_to_read(bytes);
-            proceed()
+            let now = Instant::ZERO + self.opened_at.elapsed();
+            std::thread::sleep(self.upload_rate.reserve(now, bytes));
+            proceed(bytes)
         };
         let reader = &mut header.as_slice().chain(log);
         let mut log =

@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 use base::Uuid;
 use config::Pairs;
 use io_api::{
-    DOWNLOADS_PER_READ, RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation,
+    DOWNLOADS_PER_READ, ReadPace, RemoteCallback, RemoteError, RemoteErrorKind, RemoteOperation,
     RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage, RemoteThreads, UPLOAD_DURATION_MAX,
 };
 use rustix::process::{getpriority_process, setpriority_process};
 
 use crate::backend::unavailable;
-use crate::pacer::UploadPacer;
-use crate::store::{Proceed, Store};
+use crate::encoder::Gate;
+use crate::store::Store;
 
 /// How often deadlines are checked while there are threads.
 const TICK: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
 type Outcome = RemoteResult<RemoteOutcome>;
 pub(crate) type Perform =
-    Arc<dyn Fn(&RemoteSegment, &RemoteOperation, Proceed<'_>) -> Outcome + Send + Sync>;
+    Arc<dyn Fn(&RemoteSegment, &RemoteOperation, Gate<'_>) -> Outcome + Send + Sync>;
 
 /// The threads, queues and deadlines of a node.
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +118,7 @@ impl PoolLimits {
 
 /// The handle that the shards submit to. Dropping it abandons the unfinished operations.
 #[derive(Debug)]
-pub struct Workers(Sender<Message>, Arc<UploadPacer>);
+pub struct Workers(Sender<Message>);
 
 impl Workers {
     /// Starts the dispatcher. Workers start on demand, on the CPUs of the calling thread.
@@ -128,17 +128,12 @@ impl Workers {
     pub fn start(store: Store, limits: Limits) -> io::Result<Self> {
         let limits = limits.with_upload_rate(store.settings().upload_rate_max);
         Self::start_with(
-            Arc::clone(&store.pacer),
             Arc::new(move |it, what, proceed| store.perform(it, what, proceed)),
             limits,
         )
     }
 
-    pub(crate) fn start_with(
-        pacer: Arc<UploadPacer>,
-        perform: Perform,
-        limits: Limits,
-    ) -> io::Result<Self> {
+    pub(crate) fn start_with(perform: Perform, limits: Limits) -> io::Result<Self> {
         let (sender, messages) = channel();
         let pools = limits.0.map(|limits| Pool {
             limits,
@@ -152,22 +147,20 @@ impl Workers {
         let _blocked = uring::Signals::block()?;
         let thread = std::thread::Builder::new().name("remote".to_owned());
         thread.spawn(move || dispatch(pools, &messages))?;
-        Ok(Self(sender, pacer))
+        Ok(Self(sender))
     }
 }
 
 impl RemoteStorage for Workers {
-    fn submit(&self, segment: RemoteSegment, operation: RemoteOperation, done: RemoteCallback) {
-        let job = Job { segment, operation, status: Arc::default() };
+    fn submit(
+        &self,
+        segment: RemoteSegment,
+        operation: RemoteOperation,
+        pace: ReadPace,
+        done: RemoteCallback,
+    ) {
+        let job = Job { segment, operation, pace, status: Arc::default() };
         self.0.send(Message::Submit(job, done)).expect("the dispatcher outlives its handle");
-    }
-
-    fn oldest_upload(&self) -> Option<Duration> {
-        self.1.oldest()
-    }
-
-    fn limit_uploads(&self, rate: Option<u64>) {
-        self.1.set_rate(rate);
     }
 
     fn resize(&self, threads: RemoteThreads) {
@@ -191,6 +184,7 @@ enum Message {
 struct Job {
     segment: RemoteSegment,
     operation: RemoteOperation,
+    pace: ReadPace,
     status: Arc<Status>,
 }
 
@@ -354,7 +348,10 @@ impl Pool {
             let _ =
                 getpriority_process(None).and_then(|it| setpriority_process(None, it + niceness));
             for job in jobs {
-                let outcome = perform(&job.segment, &job.operation, &|| {
+                let outcome = perform(&job.segment, &job.operation, &|bytes| {
+                    if bytes > 0 {
+                        std::thread::sleep((job.pace)(bytes));
+                    }
                     job.status.has_advanced.store(true, Ordering::Relaxed);
                     let is_cancelled = job.status.is_cancelled.load(Ordering::Relaxed);
                     if is_cancelled { Err(cancelled()) } else { Ok(()) }

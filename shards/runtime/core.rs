@@ -239,12 +239,11 @@ impl<M: Send + 'static> Core<M> {
         }
         sample.cold_reads = self.network.cold_reads.take_sample();
         sample.turn_delay = self.load.take_delay();
-        sample.oldest_upload = self.remote.oldest_upload();
         sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();
         for rates in self.machines.iter_mut().filter_map(|it| it.machine.schedule_io(now, sample)) {
             self.disks.limit(rates);
             self.network.cold_reads.set_rate(rates.cold_reads);
-            self.remote.limit_uploads(rates.uploads);
+            self.remote.set_budgets(&rates.budgets);
         }
     }
 
@@ -429,7 +428,9 @@ impl<M: Send + 'static> Core<M> {
                     Effect::Post { to, message } => {
                         self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
                     }
-                    Effect::Remote(effect) => self.remote.start(owner, *effect),
+                    Effect::Remote(effect) => {
+                        self.remote.start(owner, *effect, &self.files, self.clock)
+                    }
                     Effect::SetRemoteThreads(threads) => self.remote.resize(threads),
                     Effect::Compute(computation) => self.computations.start(owner, computation),
                     Effect::WakeAt(at) => hosted.wake_at = at,

@@ -114,9 +114,12 @@ impl<T> DiskQueues<T> {
     }
 
     /// Finds the disk by path prefix, because `stat` on a stalled file system could block.
+    pub(crate) fn disk_of(&self, path: &Path) -> Option<usize> {
+        self.disks.iter().position(|disk| path.starts_with(disk))
+    }
+
     pub(crate) fn queue_of(&self, owner: MachineId, path: &Path, kind: QueueKind) -> DiskQueue {
-        let disk = self.disks.iter().position(|disk| path.starts_with(disk));
-        DiskQueue { owner, disk, kind }
+        DiskQueue { owner, disk: self.disk_of(path), kind }
     }
 
     pub(crate) fn path_of(&self, disk: usize) -> &Path {

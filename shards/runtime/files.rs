@@ -661,6 +661,10 @@ impl Files {
         Ok(())
     }
 
+    pub(crate) fn disk_of(&self, file: &FileRef) -> Option<usize> {
+        self.workers.queues.disk_of(&file.path())
+    }
+
     /// Charges a cache miss to the limit of its disk, and returns when its read may start.
     pub(crate) fn reserve_read(&self, disk: Option<usize>, now: Instant) -> Instant {
         self.workers.disks.throttle(disk).reserve_read(now)

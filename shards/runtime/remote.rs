@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use base::Duration;
 use io_api::{
-    Event, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent, RemoteStorage, RemoteThreads,
+    DiskAccount, DiskBudget, Event, Part, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
+    RemoteOperation, RemoteStorage, RemoteThreads, WorkClass,
 };
 use uring::EventFd;
 
+use crate::clock::Clock;
 use crate::context::{Events, MachineId};
+use crate::files::Files;
 
 pub(crate) struct Remote {
     storage: Option<Arc<dyn RemoteStorage>>,
@@ -17,17 +19,25 @@ pub(crate) struct Remote {
     sender: Sender<(MachineId, Box<RemoteEvent>)>,
     completed: Receiver<(MachineId, Box<RemoteEvent>)>,
     in_flight: usize,
+    /// By log directory.
+    budgets: Vec<DiskBudget>,
 }
 
 impl Remote {
     pub(crate) fn new(storage: Option<Arc<dyn RemoteStorage>>, eventfd: Arc<EventFd>) -> Self {
         let (sender, completed) = channel();
-        Self { storage, eventfd, sender, completed, in_flight: 0 }
+        Self { storage, eventfd, sender, completed, in_flight: 0, budgets: Vec::new() }
     }
 
     /// Starts an operation. The eventfd is notified when it has completed.
     #[cold]
-    pub(crate) fn start(&mut self, owner: MachineId, effect: RemoteEffect) {
+    pub(crate) fn start(
+        &mut self,
+        owner: MachineId,
+        effect: RemoteEffect,
+        files: &Files,
+        clock: Clock,
+    ) {
         let RemoteEffect { token, segment, operation } = effect;
         let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
         let done = move |result| {
@@ -35,9 +45,11 @@ impl Remote {
             let _ = sender.send((owner, Box::new(RemoteEvent { token, result })));
             eventfd.notify();
         };
+        let account = self.account(&operation, files).unwrap_or_default();
+        let pace = move |bytes| account.charge(clock.mono(), bytes);
         self.in_flight += 1;
         match &self.storage {
-            Some(storage) => storage.submit(segment, operation, Box::new(done)),
+            Some(storage) => storage.submit(segment, operation, Box::new(pace), Box::new(done)),
             None => done(Err(RemoteError::new(
                 RemoteErrorKind::Unavailable,
                 "this node has no object store",
@@ -52,12 +64,17 @@ impl Remote {
         }
     }
 
-    pub(crate) fn oldest_upload(&self) -> Option<Duration> {
-        self.storage.as_ref()?.oldest_upload()
+    pub(crate) fn set_budgets(&mut self, budgets: &[DiskBudget]) {
+        if self.budgets.is_empty() {
+            self.budgets = budgets.to_vec();
+        }
     }
 
-    pub(crate) fn limit_uploads(&self, rate: Option<u64>) {
-        self.storage.iter().for_each(|storage| storage.limit_uploads(rate));
+    /// The account for the reads of a copy, in the log directory that has its segment.
+    fn account(&self, operation: &RemoteOperation, files: &Files) -> Option<DiskAccount> {
+        let RemoteOperation::Copy(upload) = operation else { return None };
+        let Part::File(slice) = &upload.log else { return None };
+        Some(self.budgets.get(files.disk_of(&slice.file)?)?.account(WorkClass::Uploads))
     }
 
     pub(crate) fn take_completed<M>(&mut self, events: &mut Events<M>) {

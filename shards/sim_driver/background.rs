@@ -19,8 +19,6 @@ const DIRECTORIES: usize = 4;
 pub(crate) struct Background {
     pub(crate) pending_removal_bytes: u64,
     pub(crate) read_bytes: u64,
-    /// The age of each running copy's segment, and the end of the copy.
-    uploads: Vec<(Duration, Instant)>,
     /// When each pending sync, write and write-back began, and when it will complete.
     delays: Vec<(Instant, Instant)>,
     rates: IoRates,
@@ -32,7 +30,6 @@ impl Background {
         let seconds = now.since(std::mem::replace(&mut self.sampled_at, now)).as_secs_f64();
         let freed = self.removal_rate().map_or(u64::MAX, |it| (it as f64 * seconds).ceil() as u64);
         self.pending_removal_bytes = self.pending_removal_bytes.saturating_sub(freed);
-        self.uploads.retain(|(_, end)| now < *end);
         let (pending_removal_bytes, bytes) =
             (self.pending_removal_bytes, std::mem::take(&mut self.read_bytes));
         // Memory is short in every other second, and the CPUs are saturated in every third.
@@ -46,7 +43,6 @@ impl Background {
             disks,
             cold_reads: (bytes > 0).then_some(ColdReads { bytes, turn_delay }),
             turn_delay,
-            oldest_upload: self.uploads.iter().map(|(age, _)| *age).max(),
             memory: Some(Space { total_bytes: 100, usable_bytes: second % 2 * 100 }),
             is_cpu_saturated: second % 3 == 2,
         }
@@ -59,20 +55,20 @@ impl Background {
 
     pub(crate) fn set_rates(&mut self, rates: &IoRates) {
         self.rates.clone_from(rates);
-        let mut all = [&rates.cold_reads, &rates.uploads].into_iter();
-        assert!(all.all(|it| *it != Some(0)), "background work starves: {rates:?}");
+        assert!(rates.cold_reads != Some(0), "cold reads starve");
         let needed = self.pending_removal_bytes / REMOVAL_SECONDS_MAX;
         assert!(self.removal_rate().is_none_or(|it| it >= needed), "removals lag: {rates:?}");
     }
 
-    /// When an operation takes effect that would do so `at` this time without a limit.
-    pub(crate) fn pace(&mut self, operation: &RemoteOperation, at: Instant) -> Instant {
-        let RemoteOperation::Copy(upload) = operation else { return at };
-        let seconds =
-            self.rates.uploads.map_or(0.0, |it| 2.0 * upload.log.len() as f64 / it as f64);
-        let end = at + Duration::from_secs_f64(seconds);
-        self.uploads.push((upload.description.age(), end));
-        end
+    /// The time that an operation waits for the budget. `mono` is the node's own time.
+    pub(crate) fn pace(&self, operation: &RemoteOperation, mono: Instant) -> Duration {
+        let (RemoteOperation::Copy(upload), Some(budget)) = (operation, self.rates.budgets.first())
+        else {
+            return Duration::ZERO;
+        };
+        let account = budget.account(WorkClass::Uploads);
+        account.charge(mono, upload.log.len());
+        account.delay(mono)
     }
 
     fn removal_rate(&self) -> Option<u64> {

@@ -718,7 +718,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.object_store.on_submitted(from.node, &effect);
                 let (at, process) =
                     (self.now + self.object_store.latency(), self.process(from.node).number);
-                let at = self.nodes[from.node].storage.background.pace(&effect.operation, at);
+                let mono = self.clock_of(from.node).mono;
+                let at =
+                    at + self.nodes[from.node].storage.background.pace(&effect.operation, mono);
                 self.queue.push(at, Item::Remote { from, process, effect });
             }
             Effect::SetRemoteThreads(it) => self.object_store.on_resized(from.node, it),

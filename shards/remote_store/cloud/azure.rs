@@ -19,7 +19,6 @@ use super::{
     url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::UploadPacer;
 
 const CONTAINER: &str = "storage.azure.container.name";
 const CONNECTION: &str = "storage.azure.connection.string";
@@ -28,7 +27,7 @@ const KEY: &str = "storage.azure.account.key";
 const SAS: &str = "storage.azure.sas.token";
 const ENDPOINT: &str = "storage.azure.endpoint.url";
 
-pub(super) fn open(options: &Options, pacer: &Arc<UploadPacer>) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options) -> Result<Bucket, String> {
     let container = url_name(options, CONTAINER, options.require(CONTAINER)?)?;
     [NAME, KEY, SAS, ENDPOINT].iter().try_for_each(|it| options.exclusive(&[CONNECTION, it]))?;
     options.exclusive(&[KEY, SAS])?;
@@ -64,7 +63,7 @@ pub(super) fn open(options: &Options, pacer: &Arc<UploadPacer>) -> Result<Bucket
     // The cause can quote the credentials.
     let malformed = || options.error(origin(source), "the credentials are malformed");
     let account = name.unwrap_or_default().to_owned();
-    let mut transport = Transport::new(options, pacer, &url, true)?;
+    let mut transport = Transport::new(options, &url, true)?;
     if let Some(key) = builder.get_config_value(&AzureConfigKey::AccessKey) {
         let key = AzureAccessKey::try_new(&key).map_err(|_| malformed())?;
         let credential = AzureCredential::AccessKey(key);

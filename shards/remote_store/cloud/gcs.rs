@@ -1,7 +1,5 @@
 //! The settings of Google Cloud Storage, which is used through its XML API.
 
-use std::sync::Arc;
-
 use http::header::AUTHORIZATION;
 use object_store::Attributes;
 use object_store::client::HttpClient;
@@ -18,7 +16,6 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::UploadPacer;
 
 const BUCKET: &str = "storage.gcs.bucket.name";
 const ENDPOINT: &str = "storage.gcs.endpoint.url";
@@ -26,11 +23,11 @@ const DEFAULT: &str = "storage.gcs.credentials.default";
 const JSON: &str = "storage.gcs.credentials.json";
 const PATH: &str = "storage.gcs.credentials.path";
 
-pub(super) fn open(options: &Options, pacer: &Arc<UploadPacer>) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options) -> Result<Bucket, String> {
     let bucket = url_name(options, BUCKET, options.require(BUCKET)?)?;
     let url = options.get(ENDPOINT).unwrap_or("https://storage.googleapis.com");
     let url = endpoint(options, ENDPOINT, url)?;
-    let transport = Transport::new(options, pacer, &url, true)?;
+    let transport = Transport::new(options, &url, true)?;
     let (key, builder) = with_credentials(options)?;
     let builder = builder
         .with_bucket_name(bucket)

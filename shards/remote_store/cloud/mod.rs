@@ -17,7 +17,6 @@ mod unverified;
 mod uploads;
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use http::{StatusCode, Uri};
@@ -37,7 +36,6 @@ use self::signed::SignedClient;
 use self::uploads::UploadLister;
 use crate::backend::{Backend, Content, corrupt, unavailable};
 use crate::options::Options;
-use crate::pacer::UploadPacer;
 use crate::settings::Provider;
 
 /// Each running copy holds one part in memory.
@@ -63,17 +61,13 @@ pub(crate) struct Bucket {
     deleter: Option<SignedClient>,
 }
 
-pub(crate) fn open(
-    provider: Provider,
-    options: &Options,
-    pacer: &Arc<UploadPacer>,
-) -> Result<Bucket, String> {
+pub(crate) fn open(provider: Provider, options: &Options) -> Result<Bucket, String> {
     match provider {
-        Provider::S3 => s3::open(options, pacer, &|name| std::env::var(name).ok()),
+        Provider::S3 => s3::open(options, &|name| std::env::var(name).ok()),
         #[cfg(feature = "gcs")]
-        Provider::Gcs => gcs::open(options, pacer),
+        Provider::Gcs => gcs::open(options),
         #[cfg(feature = "azure")]
-        Provider::Azure => azure::open(options, pacer),
+        Provider::Azure => azure::open(options),
         _ => {
             let feature = format!("{provider:?}").to_lowercase();
             let text = format!("this backend needs a build with `--features {feature}`");

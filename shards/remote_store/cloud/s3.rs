@@ -22,7 +22,6 @@ use super::{
     retry_config, url_name, wait,
 };
 use crate::options::Options;
-use crate::pacer::UploadPacer;
 use crate::settings::CERTIFICATE_CHECK;
 
 const BUCKET: &str = "storage.s3.bucket.name";
@@ -31,17 +30,12 @@ const ENDPOINT: &str = "storage.s3.endpoint.url";
 const STORAGE_CLASS: &str = "storage.s3.storage.class";
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn open(
-    options: &Options,
-    pacer: &Arc<UploadPacer>,
-    environment: Environment<'_>,
-) -> Result<Bucket, String> {
+pub(super) fn open(options: &Options, environment: Environment<'_>) -> Result<Bucket, String> {
     let bucket = url_name(options, BUCKET, options.require(BUCKET)?)?;
     let region = url_name(options, REGION, options.require(REGION)?)?.to_owned();
     let url = bucket_url(options, environment, bucket, &region)?;
     let verifies = options.boolean(CERTIFICATE_CHECK)?.unwrap_or(true);
-    let (mut transport, mut retry) =
-        (Transport::new(options, pacer, &url, verifies)?, retry_config());
+    let (mut transport, mut retry) = (Transport::new(options, &url, verifies)?, retry_config());
     let call_timeout = timeout(options, "storage.s3.api.call.timeout")?;
     transport.attempt_timeout =
         timeout(options, "storage.s3.api.call.attempt.timeout")?.or(call_timeout);

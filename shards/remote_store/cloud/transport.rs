@@ -26,14 +26,13 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     ConnectProxyConnector, Connector as _, SocksConnector, TcpConnector,
 };
-use ureq::{Agent, AsSendBody, Error, Proxy, ProxyProtocol, SendBody};
+use ureq::{Agent, AsSendBody, Error, Proxy, ProxyProtocol};
 
 use super::errors::error_code;
 use super::retries::{Retries, is_transient};
 use super::unverified;
 use crate::backend::DOCUMENT_BYTES_MAX;
 use crate::options::Options;
-use crate::pacer::UploadPacer;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the peer may be silent: in general, during and after an upload, and while it joins
@@ -64,7 +63,6 @@ pub(super) struct Transport {
     no_proxy: String,
     endpoint: Uri,
     allows_http: bool,
-    pacer: Arc<UploadPacer>,
     pub(super) attempt_timeout: Option<Duration>,
     /// No retry starts after this time.
     pub(super) call_timeout: Option<Duration>,
@@ -72,12 +70,7 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    pub(super) fn new(
-        options: &Options,
-        pacer: &Arc<UploadPacer>,
-        endpoint: &Uri,
-        verifies: bool,
-    ) -> Result<Self, String> {
+    pub(super) fn new(options: &Options, endpoint: &Uri, verifies: bool) -> Result<Self, String> {
         let tls = tls::client_config(&Default::default()).map_err(|error| error.to_string())?;
         let uses_environment = endpoint.scheme_str() == Some("https") && !is_loopback(endpoint);
         let (proxy, no_proxy) = match socks_proxy(options)? {
@@ -95,7 +88,6 @@ impl Transport {
             direct: agent(&tls, None),
             endpoint: endpoint.clone(),
             allows_http: true,
-            pacer: Arc::clone(pacer),
             attempt_timeout: None,
             call_timeout: None,
             resign: None,
@@ -129,12 +121,7 @@ impl Transport {
         if is_retry && head.method == Method::PUT && !body.is_empty() {
             head.headers.insert(EXPECT, HeaderValue::from_static("100-continue"));
         }
-        // Pacing must not use up a timeout that the operator has set.
-        if head.method == Method::PUT && self.attempt_timeout.is_none() {
-            head.headers.insert(CONTENT_LENGTH, body.len().into());
-            let paced = &mut self.pacer.body(body);
-            self.send(http::Request::from_parts(head, SendBody::from_reader(paced)), silence)
-        } else if matches!(head.method, Method::PUT | Method::POST) {
+        if matches!(head.method, Method::PUT | Method::POST) {
             self.send(http::Request::from_parts(head, body), silence)
         } else {
             head.headers.remove(CONTENT_LENGTH);

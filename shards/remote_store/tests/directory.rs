@@ -115,11 +115,11 @@ fn a_source_that_changes_during_the_copy_gives_the_right_object_or_none() {
         fs::write(file.path(), &log).unwrap();
         let slice = FileSlice { file: file.clone(), position: 0, length: log.len() as u32 };
         let copy = Box::new(SegmentUpload { log: Part::File(slice), ..upload(&log) });
-        let proceed = || {
+        let proceed = |_| {
             (step.replace(step.get() + 1) == at).then(|| change(&file));
             Ok(())
         };
-        proceed().unwrap();
+        proceed(0).unwrap();
         let result = store(&root, "").perform(&segment(1), &RemoteOperation::Copy(copy), &proceed);
         if succeeds {
             assert!(result.is_ok() && fs::read(object(root.path(), LOG)).unwrap() == log);
@@ -157,7 +157,7 @@ fn a_copy_ends_at_the_first_bytes_that_its_check_refuses() {
         let check = std::sync::Arc::new(Prefix(base::Locked::new(log[..accepted].to_vec())));
         let copy = Box::new(SegmentUpload { check: Some(check), ..upload(&log) });
         let result =
-            store(&root, "").perform(&segment(1), &RemoteOperation::Copy(copy), &|| Ok(()));
+            store(&root, "").perform(&segment(1), &RemoteOperation::Copy(copy), &|_| Ok(()));
         assert_eq!(
             (result.err().map(|it| it.kind), files(&root).is_empty()),
             (error, error.is_some())

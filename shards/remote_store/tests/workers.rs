@@ -36,15 +36,20 @@ impl Fixture {
         let perform: Perform = Arc::new(move |segment, _, proceed| {
             let (hold, steps) = channel();
             let _ = report.send((segment.id, hold));
-            steps.iter().try_for_each(|()| proceed()).map(|()| RemoteOutcome::Deleted)
+            steps.iter().try_for_each(|()| proceed(0)).map(|()| RemoteOutcome::Deleted)
         });
-        Self { workers: Workers::start_with(Arc::default(), perform, limits).unwrap(), started }
+        Self { workers: Workers::start_with(perform, limits).unwrap(), started }
     }
 
     /// Returns a function that awaits the outcome.
     fn submit(&self, number: u8, operation: RemoteOperation) -> impl Fn() -> RemoteResult<()> {
         let (done, outcome) = channel();
-        self.workers.submit(segment(number), operation, Box::new(move |it| drop(done.send(it))));
+        self.workers.submit(
+            segment(number),
+            operation,
+            Box::new(|_| Duration::ZERO),
+            Box::new(move |it| drop(done.send(it))),
+        );
         move || outcome.recv_timeout(LONG).unwrap().map(drop)
     }
 

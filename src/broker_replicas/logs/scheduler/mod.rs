@@ -185,15 +185,11 @@ impl Scheduler {
             budgets.file_work.set_rate(now, file_work_rate);
             budgets.compaction.set(now, compaction_rate, read_bytes);
         }
-        // Cold reads and uploads compete for the cores, which serve all directories.
+        // Cold reads compete for the cores, which serve all directories.
         let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
         self.rates.cold_reads = busy.zip(sample.cold_reads).and_then(|(write_rate, reads)| {
             rates::cold_reads(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
         });
-        // A directory that is short of space may need its uploads before it can delete segments.
-        let yields = self.directories.iter().any(|it| it.is_saturated && it.defers_work)
-            && (0..self.directories.len() as u16).all(has_space);
-        self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload, yields));
         self.check_memory(setup, sample);
         &self.rates
     }

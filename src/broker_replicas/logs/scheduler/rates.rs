@@ -5,31 +5,14 @@ use io_api::ColdReads;
 
 /// Each kind of work may be this many times as fast as the appends, so that it catches up.
 const CATCH_UP_FACTOR: u64 = 2;
-/// Reading and sending a segment of 1 GiB takes about a minute at this rate.
-const UPLOAD_RATE_MIN: u64 = 32 << 20;
-/// An older segment belongs to a backlog, which is copied at full speed.
-const UPLOAD_AGE_MAX: Duration = Duration::from_secs(60);
 /// A turn that is later than this has delayed producers.
 const TURN_DELAY_MAX: Duration = Duration::from_millis(3);
 /// The rate of cold reads returns to where it caused a delay after about 35 samples.
 const DECREASE: f64 = 0.6;
 const INCREASE: f64 = 1.015;
-/// On a saturated disk, removals and uploads clear their backlogs this many times more slowly.
-const SATURATED_SLOWDOWN: u64 = 4;
 /// A slow disk leaves its readers this fraction of `corelane.cold.read.min.rate`. The whole
 /// default would be half of a small cloud volume.
 const DISK_FLOOR_DIVISOR: u64 = 10;
-
-pub(super) fn uploads(
-    write_rate: u64,
-    oldest: Option<Duration>,
-    is_saturated: bool,
-) -> Option<u64> {
-    if is_saturated {
-        return Some(UPLOAD_RATE_MIN / SATURATED_SLOWDOWN + write_rate * CATCH_UP_FACTOR);
-    }
-    (oldest <= Some(UPLOAD_AGE_MAX)).then_some(UPLOAD_RATE_MIN + write_rate * CATCH_UP_FACTOR)
-}
 
 /// What the readers of a directory get together, however slow its disk is. It outruns producers.
 pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {

@@ -94,35 +94,28 @@ fn checkpoints_follow_the_write_rate_and_a_saturated_disk_gets_a_quarter() {
 }
 
 #[test]
-fn uploads_are_limited_unless_the_node_is_idle_or_has_a_backlog() {
-    let limit = Some((32 << 20) + 2 * MB);
-    for (write_rate, age, expected) in
-        [(MB, None, limit), (MB, Some(60), limit), (MB, Some(61), None), (0, Some(1), None)]
-    {
-        let mut node = Node::new("");
-        node.sample.oldest_upload = age.map(Duration::from_secs);
-        assert_eq!(node.run(10, write_rate).uploads, expected);
+fn uploads_outrun_the_producers_and_have_no_limit_without_them() {
+    for (write_rate, expected) in [(100 * MB, Some(100 * MB + (4 << 20))), (0, None)] {
+        let rates = Node::new("").run(10, write_rate);
+        assert_eq!(rates.budgets[0].floor(WorkClass::Uploads), expected);
     }
 }
 
 #[test]
 fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     let mut node = Node::new("");
-    node.sample.oldest_upload = Some(Duration::from_secs(61));
     node.sample.disks[0].pending_removal_bytes = 6_000 * MB;
     node.sample.disks[0].started_steps = 1;
     let rates = node.run(10, 8 * MB);
+    let floors = || [WorkClass::Removals, WorkClass::Uploads].map(|it| rates.budgets[0].floor(it));
     assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
-    assert_eq!(
-        [rates.budgets[0].floor(WorkClass::Removals), rates.uploads],
-        [50 * MB, (8 << 20) + 16 * MB].map(Some)
-    );
+    assert_eq!(floors(), [50 * MB, (4 << 20) + 8 * MB].map(Some));
     assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
     assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);
     assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
     node.has_space = false;
-    let rates = node.run(1, 8 * MB);
-    assert_eq!([rates.budgets[0].floor(WorkClass::Removals), rates.uploads], [None; 2]);
+    node.run(1, 8 * MB);
+    assert_eq!(floors(), [None; 2]);
 }
 
 #[test]
