@@ -2,6 +2,7 @@
 
 use base::{Burst, Duration, Instant, SharedMemory, SharedRate};
 use commitlog::{CopyRoom, SetAsideFiles};
+use config::BrokerConfig;
 use network::{ClientTable, LogLimits, NodeUsage, RequestMemory};
 use tiering::TaskBudgets;
 use tiering::read::ReadBudgets;
@@ -70,7 +71,7 @@ pub struct SharedState {
     pub directory_moves: SharedRate,
     /// `corelane.log.scrub.rate`.
     pub(crate) scrub: SharedRate,
-    /// Other checks and repairs, which get what one cold reader is guaranteed.
+    /// `corelane.log.repair.rate`, for repairs and the checks that lead to them.
     pub(crate) repairs: SharedRate,
     /// The checks after a crash get as much again, or those of all shards would starve a repair.
     pub(crate) verification: SharedRate,
@@ -144,8 +145,8 @@ impl SharedState {
             directory_moves: SharedRate::new(Burst::Saved(MOVE_SAVINGS)),
             scrub: fixed_rate(settings.corelane_log_scrub_rate),
             rewrites: SharedMemory::new(REWRITES_MAX),
-            repairs: fixed_rate(settings.corelane_cold_read_min_rate),
-            verification: fixed_rate(settings.corelane_cold_read_min_rate),
+            repairs: fixed_rate(repair_rate(resources.config)),
+            verification: fixed_rate(repair_rate(resources.config)),
             remote_tasks: remote_tasks(resources),
             remote_reads: remote_reads(resources).with_windows(windows.clone()),
             windows,
@@ -161,6 +162,12 @@ fn request_memory(resources: Resources<'_>) -> RequestMemory {
     }
     let shards = usize::from(resources.data_shards.max(1));
     memory.with_stalled_bytes(resources.host_memory_bytes / STALLED_DIVISOR / shards)
+}
+
+/// The value of `corelane.log.repair.rate`, or of the setting that is its default.
+pub(crate) fn repair_rate(config: &BrokerConfig) -> i64 {
+    let own = config.simple.corelane_log_repair_rate;
+    if own > 0 { own } else { config.simple.corelane_cold_read_min_rate }
 }
 
 fn fixed_rate(bytes_per_second: i64) -> SharedRate {

@@ -138,6 +138,7 @@ simple_settings! {
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
     corelane_io_backend: Option<String> = "corelane.io.backend",
     corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
+    corelane_log_repair_rate: i64 = "corelane.log.repair.rate",
     corelane_log_scrub_interval_ms: i64 = "corelane.log.scrub.interval.ms",
     corelane_log_scrub_rate: i64 = "corelane.log.scrub.rate",
     corelane_nonidempotent_max_in_flight: i32 = "corelane.nonidempotent.max.in.flight",

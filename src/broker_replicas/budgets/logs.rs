@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
 use commitlog::DiskPace;
-use io_api::{DiskBudget, Space};
+use io_api::{DiskAccount, DiskBudget, Space, WorkClass};
 
 use super::Resources;
 use super::checkpoint_demands::CheckpointDemands;
@@ -76,6 +76,11 @@ impl LogBudgets {
 
     pub(crate) fn dirty_cap_bytes(&self) -> u64 {
         self.dirty_bytes_max.max(DIRTY_BYTES_MIN)
+    }
+
+    /// A handle to the budget for the background work of a log directory.
+    pub(crate) fn account(&self, directory: u16, class: WorkClass) -> DiskAccount {
+        self.disks[usize::from(directory)].background.account(class)
     }
 
     /// The slots for one kind of file work and the rate for all kinds, by log directory.

@@ -753,11 +753,6 @@ impl LogSet {
         self.scheduler.sample(directory).stall
     }
 
-    /// Whether the directory's disk has no time for optional work.
-    pub(crate) fn is_overloaded(&self, directory: u16) -> bool {
-        self.scheduler.is_saturated(directory) || self.write_back().is_full(directory)
-    }
-
     pub(crate) fn write_back(&self) -> &DirtyBudget {
         &self.scheduler.write_back
     }

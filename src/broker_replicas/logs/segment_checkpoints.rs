@@ -101,9 +101,8 @@ impl SegmentCheckpoints {
                 self.waits.remove(token);
             }
             if directory.turn_at.is_none() && !directory.planned.is_empty() {
-                let budget = &setup.shared.logs.disks[usize::from(index)].background;
-                let wait = budget.account(WorkClass::Checkpoints).charge(now, CHECKPOINT_BYTES);
-                directory.turn_at = Some(now + wait);
+                let account = setup.shared.logs.account(index, WorkClass::Checkpoints);
+                directory.turn_at = Some(now + account.charge(now, CHECKPOINT_BYTES));
             }
             self.next_at = Instant::earliest([self.next_at, directory.turn_at]);
         }

@@ -3,7 +3,7 @@
 use base::{Duration, Instant, Offset, Random, SortedMap, SortedSet, millis};
 use bytes::Bytes;
 use commitlog::{CheckReason, SegmentCheck};
-use io_api::{FileEffect, FileSlice, IoResult};
+use io_api::{FileEffect, FileSlice, IoResult, OPERATION_BYTES_MIN, WorkClass};
 use shard_messages::PartitionKey;
 
 use crate::context::Context;
@@ -11,9 +11,7 @@ use crate::files::FileStep;
 use crate::logs::LogSet;
 use crate::setup::Setup;
 
-/// A smaller read counts as this much, because volumes also limit their operations.
-const READ_COST_MIN: u32 = 64 << 10;
-/// The wait for a log whose files are being renamed, or for a disk that is behind.
+/// The wait for a log whose files are being renamed, or for a budget that is in debt.
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 /// The first pass leaves the disks to recovery and to replicas that catch up.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(600);
@@ -35,7 +33,7 @@ pub(super) struct Checker {
     random: Random,
 }
 
-/// Runs one check at a time, within a rate of the node.
+/// Runs one check at a time, within the node's ceiling and the budget of the log directory.
 #[derive(Debug)]
 struct Reader {
     check: Option<(PartitionKey, SegmentCheck)>,
@@ -175,18 +173,23 @@ impl Reader {
         let (now, check_reason) = (cx.now.mono, check.reason());
         let is_scrub = check_reason == CheckReason::Scrub;
         self.check = Some((key, check));
-        // Nothing waits for these checks, and they read whole segments of every log.
-        let is_background = is_scrub || check_reason == CheckReason::Unverified;
-        if is_background && (logs.is_overloaded(logs[token].directory()) || logs.is_any_loading()) {
+        let shared = &cx.setup.shared;
+        let (class, ceiling) = match check_reason {
+            CheckReason::Scrub => (WorkClass::Checks, &shared.scrub),
+            CheckReason::Unverified => (WorkClass::Checks, &shared.verification),
+            _ => (WorkClass::Repairs, &shared.repairs),
+        };
+        let account = shared.logs.account(logs[token].directory(), class);
+        // A shard that joined a long queue for the budget would hold up its more urgent checks.
+        // The checks that nothing waits for also leave the disks to the logs that are opening.
+        if class == WorkClass::Checks
+            && (account.delay(now) > BUSY_BACKOFF || logs.is_any_loading())
+        {
             self.resume_at = Some(now + BUSY_BACKOFF);
             return;
         }
-        let rate = match check_reason {
-            CheckReason::Scrub => &cx.setup.shared.scrub,
-            CheckReason::Unverified => &cx.setup.shared.verification,
-            _ => &cx.setup.shared.repairs,
-        };
-        let delay = rate.record(now, length.max(READ_COST_MIN) as usize);
+        let bytes = OPERATION_BYTES_MIN.max(length as usize);
+        let delay = ceiling.record(now, bytes).max(account.charge(now, bytes));
         (self.is_reading, self.resume_at) = (true, Some(now + delay));
         let read = FileEffect::Read { token: is_scrub, file, position, length };
         cx.files.file(cx.effects, read, |is_scrub| FileStep::Check { is_scrub });

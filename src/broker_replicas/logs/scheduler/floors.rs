@@ -4,6 +4,8 @@ use base::{Duration, millis};
 use config::BrokerConfig;
 use io_api::{OPERATION_BYTES_MIN, WorkClass};
 
+use crate::shared_state::repair_rate;
+
 /// A slow disk leaves a class this fraction of the rate that its setting names. The whole default
 /// would be half of a small cloud volume.
 const SETTING_DIVISOR: u64 = 10;
@@ -58,7 +60,7 @@ pub(super) fn floor(class: WorkClass, it: Conditions, config: &BrokerConfig) -> 
         WorkClass::Readahead => cold_rate.max(it.live_rate + it.live_rate / 4),
         // A compaction reads each new byte twice, and may write it again.
         WorkClass::Compaction => cold_rate.max(3 * it.write_rate),
-        WorkClass::Repairs => cold_rate,
+        WorkClass::Repairs => part_of(repair_rate(config)),
         WorkClass::Checks => CHECK_RATE_MIN,
         WorkClass::Uploads => it.write_rate + UPLOAD_MARGIN,
         // Retention deletes as much as is written, so twice that catches up.

@@ -204,12 +204,6 @@ impl Scheduler {
             memory.is_some_and(|it| it.usable_bytes < it.total_bytes / FREE_MEMORY_DIVISOR);
     }
 
-    /// Whether the directory's disk has a lasting queue. Under a steady overload this stays true,
-    /// so work that must finish should slow down instead of stopping.
-    pub(super) fn is_saturated(&self, directory: u16) -> bool {
-        self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
-    }
-
     pub(super) fn sample(&self, directory: u16) -> DiskSample {
         self.directories[usize::from(directory)].sample
     }

@@ -108,7 +108,7 @@ fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     node.sample.disks[0].started_steps = 1;
     let rates = node.run(10, 8 * MB);
     let floors = || [WorkClass::Removals, WorkClass::Uploads].map(|it| rates.budgets[0].floor(it));
-    assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
+    assert_eq!([0, 1].map(|it| node.other.directories[it].is_saturated), [true, false]);
     assert_eq!(floors(), [50 * MB, (4 << 20) + 8 * MB].map(Some));
     assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
     assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);

@@ -54,6 +54,23 @@ fn an_incomplete_replica_stays_out_of_the_isr_until_it_is_restored_or_needed() {
     }
 }
 
+// Tests configs (broker): corelane.log.repair.rate
+#[test]
+fn repairs_have_their_own_rate_or_else_that_of_cold_readers() {
+    let own = |rate| ("corelane.log.repair.rate", rate);
+    for (configs, is_slow) in
+        [(&[SLOW][..], true), (&[own("65536")], true), (&[SLOW, own("100000000")], false)]
+    {
+        let mut cluster = Cluster::with_brokers(2, configs);
+        fill(&mut cluster, "t", &[0, 1], &[]);
+        cluster.stop(0);
+        remove(&mut cluster, 0, "t", 0..3);
+        cluster.start(0);
+        let time = cluster.time_until(10_000, 500, |it| records(it, 0, "t") == RECORDS);
+        assert_eq!(time.is_none(), is_slow, "{configs:?}");
+    }
+}
+
 #[test]
 fn an_elected_replica_hands_over_while_other_logs_are_being_repaired() {
     let (mut cluster, topics) = (Cluster::with_brokers(2, &[SLOW]), ["a", "b", "c"]);
