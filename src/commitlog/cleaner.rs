@@ -23,7 +23,7 @@ mod transactions;
 
 use base::{ExpiryGuard, Instant, Loan, Now, Offset, SharedRate};
 use bytes::Bytes;
-use io_api::{FileEffect, FileOutcome, IoError, IoResult};
+use io_api::{DiskAccount, FileEffect, FileOutcome, IoError, IoResult};
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::aborted::Aborted;
@@ -48,7 +48,6 @@ pub use patch::CopiedBatches;
 pub(crate) use patch::{Patch, is_intact, piece_bytes};
 pub(crate) use transactions::{Fate, OpenTransactions};
 
-pub use pace::DiskPace;
 use round::Round;
 
 /// The resources of a cleaning round.
@@ -62,8 +61,8 @@ pub struct CleaningLimits {
     pub loan: Option<Loan>,
     /// `log.cleaner.io.max.bytes.per.second`, for reads and writes together.
     pub rate: Option<SharedRate>,
-    /// The limits of the log directory.
-    pub disk: Option<DiskPace>,
+    /// The budget of the log directory.
+    pub disk: Option<DiskAccount>,
     /// Random, so that no client can choose colliding keys.
     pub hash_seed: u64,
 }
@@ -261,12 +260,12 @@ impl Cleaner {
         &mut self,
         now: Now,
         patch: Patch,
-        rate: SharedRate,
+        limits: (SharedRate, DiskAccount),
         out: &mut LogEffects,
     ) {
         // The other replica may have records that were already compacted here.
         self.truncate_to(patch.remaining.start);
-        self.round = Some(Box::new(Round::repairing(now, patch, rate, out)));
+        self.round = Some(Box::new(Round::repairing(now, patch, limits, out)));
     }
 
     pub(crate) fn is_repairing(&self) -> bool {

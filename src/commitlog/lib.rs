@@ -63,7 +63,7 @@ pub use checkpoint_format::{
     BadFile, MetaProperties, OffsetsWriter, format_clean_shutdown, format_epochs, format_offsets,
     parse_clean_shutdown, parse_epochs, parse_offsets,
 };
-pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, DiskPace, KeyPass};
+pub use cleaner::{Cleanable, CleaningLimits, CopiedBatches, DeletedKeys, KeyPass};
 pub use config::{Checkpoints, LogConfig, LogParams, Tiering};
 pub use copy_room::{CopyKind, CopyRoom, CopySpace, MeasuredSpace};
 pub use deleted::DeletionTime;

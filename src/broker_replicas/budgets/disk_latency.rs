@@ -42,10 +42,6 @@ const EMPTIED_QUEUE_BASE_MAX: Duration = Duration::from_millis(12);
 pub(crate) struct Demand {
     /// The lowest limit on reads, in bytes per second. `None` if there is no producer to protect.
     pub(crate) read_floor: Option<u64>,
-    /// The same for the reads and writes of compactions.
-    pub(crate) compaction_floor: Option<u64>,
-    /// What compactions have read and written since the node's start.
-    pub(crate) compacted_bytes: u64,
     /// Whether there are producers to protect. Otherwise, background work has no limits.
     pub(crate) is_busy: bool,
     /// See [`io_api::DiskBudget::transferred_bytes`].
@@ -64,7 +60,6 @@ pub(crate) struct DiskLatency {
     requests: Option<f64>,
     background: BackgroundRate,
     reads: ByteLimit,
-    compactions: ByteLimit,
     calm_at: Instant,
     /// For how long the disk has been slow in total, since the limits became the lowest.
     slow_at_floor: Duration,
@@ -202,18 +197,6 @@ impl DiskLatency {
         (self.background.reached.max(floor as f64) * self.target().as_secs_f64()).ceil() as u64
     }
 
-    /// The limit on compactions, in bytes per second.
-    pub(crate) fn compaction_rate(&self, demand: Demand) -> Option<f64> {
-        self.compactions.above(demand.compaction_floor)
-    }
-
-    /// The reads of all compactions grow until they have this size together. It rises only while
-    /// they are faster than the target, unless the floor needs larger ones.
-    pub(crate) fn compaction_read_bytes(&self, demand: Demand) -> Option<f64> {
-        let rate = self.compactions.reached.max(demand.compaction_floor? as f64);
-        Some(rate * self.target().as_secs_f64())
-    }
-
     pub(crate) fn is_saturated(&self, now: Instant) -> bool {
         now < self.saturated_until
     }
@@ -243,24 +226,19 @@ impl DiskLatency {
             self.saturated_until = now + SATURATED_FOR;
         }
         self.reads.end_interval(now, elapsed, sample.read_bytes, demand.read_floor);
-        let (bytes, floor) = (demand.compacted_bytes, demand.compaction_floor);
-        self.compactions.end_interval(now, elapsed, bytes, floor);
         self.background.end_interval(elapsed, demand.transferred_bytes);
         let is_calm = now >= self.calm_at;
         let increase = if is_calm { CALM_INCREASE } else { INCREASE };
         let Some(latency) = latency else {
-            // The compaction of a cached log has no steps.
+            // Work on cached data has no steps.
             if !is_stalled {
-                self.compactions.increase(increase);
                 self.background.on_fast_interval(elapsed, is_calm);
             }
             return;
         };
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL);
-        let is_at_floor = requests < 2.0
-            && self.background.is_lowest(demand)
-            && self.reads.is_at_floor()
-            && self.compactions.is_at_floor();
+        let is_at_floor =
+            requests < 2.0 && self.background.is_lowest(demand) && self.reads.is_at_floor();
         self.learn_base(
             latency,
             observed * u32::from(is_slow),
@@ -273,7 +251,6 @@ impl DiskLatency {
             self.requests = Some((requests * factor).max(1.0));
             self.background.on_slow_interval();
             self.reads.decrease();
-            self.compactions.decrease();
             return;
         }
         if is_limited {
@@ -281,7 +258,6 @@ impl DiskLatency {
         }
         self.background.on_fast_interval(elapsed, is_calm);
         self.reads.increase(increase);
-        self.compactions.increase(increase);
     }
 
     /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
@@ -300,14 +276,8 @@ mod tests {
     use super::*;
 
     const MB: u64 = 1_000_000;
-    const BUSY: Demand = Demand {
-        read_floor: Some(5 * MB),
-        compaction_floor: Some(5 * MB),
-        compacted_bytes: 0,
-        is_busy: true,
-        transferred_bytes: 0,
-        is_behind: false,
-    };
+    const BUSY: Demand =
+        Demand { read_floor: Some(5 * MB), is_busy: true, transferred_bytes: 0, is_behind: false };
 
     #[derive(Default)]
     struct Disk {
@@ -414,30 +384,28 @@ mod tests {
     }
 
     #[test]
-    fn the_reads_of_a_compaction_follow_its_throughput_and_the_latency_of_the_disk() {
-        for (ms, rate, floor, expected) in [
-            (1, 20, Some(5), Some(100_000.0)),
-            (1, 20, Some(40), Some(200_000.0)),
-            (20, 20, Some(30), Some(900_000.0)),
-            (1, 20, None, None),
-        ] {
-            let mut disk = Disk::default();
-            let mut demand = Demand { compaction_floor: floor.map(|it| it * MB), ..BUSY };
+    fn reads_follow_the_throughput_and_the_latency_of_the_disk() {
+        for (ms, rate, floor, expected) in
+            [(1, 20, 5, 100_000), (1, 20, 40, 200_000), (20, 20, 30, 900_000)]
+        {
+            let (mut disk, mut demand) = (Disk::default(), BUSY);
             for _ in 0..100 {
-                demand.compacted_bytes += rate * MB / 10;
+                demand.transferred_bytes += rate * MB / 10;
                 disk.step(ms, demand);
             }
-            assert_eq!(disk.latency.compaction_read_bytes(demand).map(f64::round), expected);
+            assert!(disk.latency.read_bytes(floor * MB).abs_diff(expected) <= 1, "{ms} ms");
         }
     }
 
     #[test]
-    fn compactions_get_most_of_the_spare_bandwidth_and_any_rate_if_they_are_cached() {
-        for (spare, expected) in [(Some(20), 16..20), (Some(1), 5..8), (None, 3_000..3_001)] {
+    fn background_work_gets_most_of_the_spare_bandwidth_and_any_rate_if_it_is_cached() {
+        for (spare, expected) in
+            [(Some(1_000), 800..1_000), (Some(20), 16..20), (Some(1), 5..8), (None, 3_000..3_001)]
+        {
             let (mut disk, mut demand) = (Disk::default(), BUSY);
             let rate = settled(|| {
-                let rate = (disk.latency.compaction_rate(demand).unwrap() as u64).min(3_000 * MB);
-                demand.compacted_bytes += rate / 10;
+                let rate = (disk.latency.shared_rate() as u64).clamp(5 * MB, 3_000 * MB);
+                demand.transferred_bytes += rate / 10;
                 if let Some(spare) = spare {
                     disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, demand);
                 } else {
@@ -448,6 +416,14 @@ mod tests {
             });
             assert!(expected.contains(&(rate / MB)), "{spare:?} MB/s: {rate}");
         }
+    }
+
+    #[test]
+    fn an_unused_shared_rate_fades_to_its_minimum() {
+        let mut disk = Disk::default();
+        disk.latency.background.limit = 1e9;
+        (0..100).for_each(|_| disk.step(1, BUSY));
+        assert_eq!(disk.latency.shared_rate() as u64, 1 << 20);
     }
 
     #[test]

@@ -6,7 +6,6 @@
 use std::sync::{Arc, OnceLock};
 
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
-use commitlog::DiskPace;
 use io_api::{DiskAccount, DiskBudget, Space, WorkClass};
 
 use super::Resources;
@@ -61,8 +60,6 @@ pub(crate) struct DiskBudgets {
     pub(crate) removals: SharedMemory,
     /// The logs that begin a creation, a seal, a deletion or their removal.
     pub(crate) file_work: SharedRate,
-    /// The bytes that compactions read and write.
-    pub(crate) compaction: DiskPace,
     /// The logs that are due for a segment checkpoint.
     pub(crate) checkpoints: Locked<CheckpointDemands>,
 }
@@ -106,7 +103,6 @@ impl LogBudgets {
             maintenance: SharedMemory::new(2),
             removals: SharedMemory::new(6),
             file_work: SharedRate::new(Burst::Saved(FILE_WORK_BURST)),
-            compaction: DiskPace::default(),
             checkpoints: Locked::default(),
         };
         Self {

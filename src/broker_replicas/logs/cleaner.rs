@@ -13,7 +13,7 @@ mod tests;
 use base::{Instant, MemoryWaiter, Now, Random, SharedMemory, SharedRate, Token};
 use commitlog::{Cleanable, CleaningLimits};
 use config::SimpleSettings;
-use io_api::Tunable;
+use io_api::{Tunable, WorkClass};
 use telemetry::{CompactionBacklog, DiskWork};
 
 use self::backlog::Backlog;
@@ -259,9 +259,10 @@ impl Cleaner {
         let wanted = if lane == MAIN { dirty.map_bytes(load_factor) } else { 0 };
         let bytes = wanted.max(self.limits.map_bytes_min()).min(map_bytes_max);
         let Some(loan) = self.lanes[lane].memory.borrow(cx.now.mono, bytes) else { return };
-        let disk = &cx.setup.shared.logs.disks[usize::from(logs[token].directory())];
         let limits = CleaningLimits {
-            disk: Some(disk.compaction.clone()),
+            disk: Some(
+                cx.setup.shared.logs.account(logs[token].directory(), WorkClass::Compaction),
+            ),
             map_bytes: loan.amount(),
             map_load_factor: load_factor,
             loan: Some(loan),

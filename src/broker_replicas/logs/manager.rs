@@ -12,7 +12,7 @@ use commitlog::{
     Case, Cases, CopiedBatches, FoundTimestamp, LogEvent, LogState, RestartPoint, Ticket,
 };
 use config::SimpleSettings;
-use io_api::{FileOutcome, IoError};
+use io_api::{FileOutcome, IoError, WorkClass};
 use protocol::ErrorCode;
 use replication_rules::OutOfRangeAction;
 use shard_messages::{ClosedLogs, DiskSpace, LogPosition, LogSize, PartitionKey};
@@ -244,9 +244,11 @@ impl LogManager {
         token: Token,
         start: (Offset, Option<&CopiedBatches>),
     ) -> bool {
-        let rate = cx.setup.shared.repairs.clone();
+        let account =
+            cx.setup.shared.logs.account(self.logs[token].directory(), WorkClass::Repairs);
+        let limits = (cx.setup.shared.repairs.clone(), account);
         self.logs
-            .run(cx, token, |log, now, effects, _| log.start_repair(now, start, rate, effects));
+            .run(cx, token, |log, now, effects, _| log.start_repair(now, start, limits, effects));
         let is_repairing = self.logs[token].is_repairing();
         if is_repairing {
             // A move has a position in the old segment.

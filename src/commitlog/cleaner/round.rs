@@ -22,7 +22,7 @@
 use std::ops::Range;
 
 use base::{ExpiryGuard, Instant, Loan, Now, Offset, SharedRate};
-use io_api::{FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
+use io_api::{DiskAccount, FileEffect, FileOutcome, FileRef, FileSlice, IoErrorKind, Tunable};
 
 use super::pace::Pace;
 use super::scan::{Cursor, Scan};
@@ -125,16 +125,16 @@ impl Round {
     pub(super) fn repairing(
         now: Now,
         patch: Patch,
-        rate: SharedRate,
+        (rate, disk): (SharedRate, DiskAccount),
         out: &mut LogEffects,
     ) -> Self {
-        let (base, rate) = (patch.remaining.start, Some(rate));
+        let base = patch.remaining.start;
         let limits = CleaningLimits {
             map_bytes: 0,
             map_load_factor: 0.5,
             loan: None,
-            rate,
-            disk: None,
+            rate: Some(rate),
+            disk: Some(disk),
             hash_seed: 0,
         };
         let scan = Scan::new(now, ExpiryGuard::Paused, base, base..base, base, &limits);

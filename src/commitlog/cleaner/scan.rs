@@ -15,7 +15,7 @@ use super::{
 use crate::segments::Segments;
 
 /// The size of the smallest read.
-const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
+pub(super) const READ_BYTES: Tunable = Tunable::new("cleaner read", HEADER_BYTES as u32, 128 << 10);
 /// The work of one turn. Its last step can add a block of Zstandard, which takes a millisecond.
 pub(super) const TURN_WORK: Tunable = Tunable::new("cleaner turn", 30, 256 << 10);
 

@@ -654,8 +654,12 @@ fn clean_at(rates: [Option<f64>; 2]) -> (f64, f64, u32) {
     let up_to = bench.log.written_end_offset();
     let rate = base::SharedRate::new(base::Burst::Saved(Duration::ZERO));
     rate.set_rate(bench.now.mono, rates[0]);
-    let disk = super::DiskPace::default();
-    disk.set(bench.now.mono, rates[1], None);
+    let budget = io_api::DiskBudget::default();
+    let floor = rates[1].map(|it| io_api::ClassLimits { floor: it as u64, read_bytes: 1 });
+    budget.set(bench.now.mono, 1.0, |_| floor);
+    let disk = budget.account(io_api::WorkClass::Compaction);
+    // The round writes only once, and a write waits for what was charged before it.
+    disk.charge_part(bench.now.mono, 100);
     let limits = CleaningLimits { rate: Some(rate), disk: Some(disk), ..LIMITS };
     let bytes = bench.log.size_bytes();
     let began = bench.now.mono;
@@ -669,6 +673,7 @@ fn clean_at(rates: [Option<f64>; 2]) -> (f64, f64, u32) {
         waits += 1;
     }
     let seconds = bench.now.mono.since(began).as_millis() as f64 / 1000.0;
+    assert!((101..bytes + 100).contains(&budget.transferred_bytes()), "only the write is charged");
     check(&mut bench, &model);
     (seconds, bytes as f64, waits)
 }

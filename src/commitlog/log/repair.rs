@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use base::{Now, Offset, SharedRate};
 use bytes::Bytes;
+use io_api::DiskAccount;
 use records::StoredBatch;
 
 use super::Log;
@@ -151,7 +152,7 @@ impl Log {
         &mut self,
         now: Now,
         (offset, first): (Offset, Option<&CopiedBatches>),
-        rate: SharedRate,
+        limits: (SharedRate, DiskAccount),
         out: &mut LogEffects,
     ) {
         let index = self.segments.index_containing(offset);
@@ -179,7 +180,7 @@ impl Log {
         }
         let (epoch_max, is_compacted) = (self.epoch_max(), self.is_compacted());
         let (cleaner, cx) = self.cleaner();
-        cleaner.repair(now, Patch::new(&cx, index, epoch_max, is_compacted), rate, out);
+        cleaner.repair(now, Patch::new(&cx, index, epoch_max, is_compacted), limits, out);
     }
 
     /// Adds the start of [`Log::wanted_range`] to the replacement.

@@ -1,6 +1,6 @@
 //! Finding damage, and repairing it from a second log.
 
-use base::{ProducerEpoch, ProducerId, SharedRate};
+use base::{ProducerEpoch, ProducerId};
 use records::{ControlKey, ControlType};
 
 use super::harness::params;
@@ -88,7 +88,7 @@ pub(super) fn repair(bench: &mut Bench, source: &mut Bench) -> Vec<Disk> {
         match log.is_repairing() {
             true => log.supply(*now, batches, out, events),
             false => {
-                log.start_repair(*now, (wanted.start, Some(&batches)), SharedRate::default(), out)
+                log.start_repair(*now, (wanted.start, Some(&batches)), Default::default(), out)
             }
         }
         bench.at_every_step(|_, disk| disks.push(disk));
@@ -247,7 +247,7 @@ fn a_deletion_without_a_checkpoint_is_no_damage() {
 fn a_deletion_ends_only_the_repair_of_its_own_segment() {
     let mut bench = Bench::open(without(healthy().close(), &[12]), config(), clean());
     check(&mut bench);
-    bench.log.start_repair(bench.now, (Offset(12), None), SharedRate::default(), &mut bench.out);
+    bench.log.start_repair(bench.now, (Offset(12), None), Default::default(), &mut bench.out);
     for (start, is_repairing) in [(6, true), (18, false)] {
         bench.run();
         bench.log.delete_records(bench.now, Offset(start), &mut bench.out).unwrap();

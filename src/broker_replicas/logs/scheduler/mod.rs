@@ -143,8 +143,7 @@ impl Scheduler {
                 write_delay: it.sample.write_delay,
                 started: budgets.file_work.total(),
             };
-            let compacted_bytes = budgets.compaction.rate().total();
-            let (file_work_rate, compaction_rate, read_bytes) = budgets.load.with(|load| {
+            let file_work_rate = budgets.load.with(|load| {
                 it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
                 it.defers_work = is_busy(&it.write_rate) && has_space(index);
                 let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
@@ -153,10 +152,6 @@ impl Scheduler {
                 let demand = Demand {
                     read_floor: is_busy(&it.write_rate)
                         .then(|| rates::disk_read_floor(live_rate, floor)),
-                    compaction_floor: it
-                        .defers_work
-                        .then(|| rates::compaction_floor(it.write_rate, floor)),
-                    compacted_bytes,
                     is_busy: is_busy(&it.write_rate),
                     transferred_bytes: budgets.background.transferred_bytes(),
                     is_behind,
@@ -176,14 +171,9 @@ impl Scheduler {
                     Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
                 });
                 let logs_per_second = load.file_work.on_sample(now, work);
-                (
-                    is_busy(&live_rate).then_some(logs_per_second),
-                    load.latency.compaction_rate(demand),
-                    load.latency.compaction_read_bytes(demand),
-                )
+                is_busy(&live_rate).then_some(logs_per_second)
             });
             budgets.file_work.set_rate(now, file_work_rate);
-            budgets.compaction.set(now, compaction_rate, read_bytes);
         }
         // Cold reads compete for the cores, which serve all directories.
         let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);

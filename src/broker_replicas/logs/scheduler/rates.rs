@@ -19,11 +19,6 @@ pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {
     (floor / DISK_FLOOR_DIVISOR).max(write_rate + write_rate / 4)
 }
 
-/// The same for its compactions, which read each new byte twice and may write it again.
-pub(super) fn compaction_floor(write_rate: u64, floor: u64) -> u64 {
-    (floor / DISK_FLOOR_DIVISOR).max(3 * write_rate)
-}
-
 /// Cold reads are harmless until the core misses its turns, so only that starts a limit.
 pub(super) fn cold_reads(
     write_rate: u64,

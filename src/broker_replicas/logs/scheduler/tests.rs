@@ -135,12 +135,10 @@ fn readers_of_a_slow_disk_outrun_the_producers_but_not_the_replicas_that_catch_u
 fn compactions_are_limited_only_in_a_busy_directory_that_has_space() {
     let mut node = Node::new("");
     for (write_rate, has_space, expected) in
-        [(10 * MB, true, Some(30e6)), (10 * MB, false, None), (0, true, None)]
+        [(10 * MB, true, Some(30 * MB)), (10 * MB, false, None), (0, true, None)]
     {
         node.has_space = has_space;
-        node.run(30, write_rate);
-        let rate = node.setup.shared.logs.disks[0].compaction.rate();
-        assert_eq!(rate.with_meter(|it| it.rate()), expected);
+        assert_eq!(node.run(30, write_rate).budgets[0].floor(WorkClass::Compaction), expected);
     }
 }
 
