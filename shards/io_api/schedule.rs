@@ -36,8 +36,6 @@ pub struct DiskSample {
     pub started_steps: u64,
     /// The steps of write-backs that have used all of [`DiskLimits::write_back_requests`].
     pub limited_steps: u64,
-    /// The bytes of readahead.
-    pub read_bytes: u64,
     /// The bytes of discarded files that are not freed yet.
     pub pending_removal_bytes: u64,
     /// The operations of this core that do not complete. The other fields are for the whole node.
@@ -64,7 +62,7 @@ pub struct ColdReads {
     pub turn_delay: Duration,
 }
 
-/// Limits in bytes per second, which are positive. `None` is no limit.
+/// The limits that a driver enforces.
 #[derive(Clone, Debug, Default)]
 pub struct IoRates {
     /// By log directory, for the whole node.
@@ -72,7 +70,8 @@ pub struct IoRates {
     /// For the background work that the driver performs, by log directory. They are the same
     /// budgets for as long as the node runs.
     pub budgets: Vec<DiskBudget>,
-    /// For the sends from the disk of each of the core's connections.
+    /// The bytes per second that each of the core's connections may send from the disk. They are
+    /// positive, and `None` is no limit.
     pub cold_reads: Option<u64>,
 }
 
@@ -81,10 +80,6 @@ pub struct IoRates {
 pub struct DiskLimits {
     /// The requests of up to 256 KiB that all write-backs have in flight.
     pub write_back_requests: Option<u64>,
-    /// The bytes per second of all readahead.
-    pub read_rate: Option<u64>,
-    /// The readahead after one cache miss. The driver rounds it up to whole requests.
-    pub readahead_bytes: Option<u64>,
     /// For how long a thread opens, renames and removes files before it offers its CPU to others.
     pub metadata_slice: Option<Duration>,
     /// Whether a sync on ext4 first lets the running transfers end, so that its commit is short.

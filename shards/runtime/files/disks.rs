@@ -122,6 +122,7 @@ impl Disks {
     pub(crate) fn limit(&self, rates: &IoRates) {
         for (disk, budget) in self.disks.iter().zip(&rates.budgets) {
             disk.reclaimer.set_budget(budget);
+            disk.throttle.set_budget(budget);
         }
         self.disks.iter().zip(&rates.disks).for_each(|(disk, it)| disk.throttle.set_limits(*it));
     }

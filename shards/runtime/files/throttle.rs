@@ -5,10 +5,11 @@ use std::cell::Cell;
 use std::io;
 use std::num::NonZeroUsize;
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use base::{Duration, Instant, Locked};
-use io_api::{DiskLimits, DiskSample};
+use io_api::{DiskAccount, DiskBudget, DiskLimits, DiskSample, OPERATION_BYTES_MIN, WorkClass};
 use uring::{JobQueue, OpenFile, REQUEST_BYTES};
 
 use super::commit_gate::CommitGate;
@@ -16,8 +17,8 @@ use crate::clock::Clock;
 
 /// The most readahead after a cache miss.
 pub(crate) const READAHEAD_BYTES: u64 = 2 << 20;
-/// The longest wait for the rate. Each connection then still reads about 2 MiB/s, which a response
-/// of 50 MiB needs to arrive within a client's default timeout.
+/// The longest wait for the budget. Each connection then still reads about 2 MiB/s, which a
+/// response of 50 MiB needs to arrive within a client's default timeout.
 const READ_DELAY_MAX: Duration = Duration::from_millis(125);
 
 thread_local! {
@@ -29,6 +30,8 @@ pub(crate) struct DiskThrottle {
     write_backs: JobQueue,
     running_write_backs: AtomicU64,
     gate: CommitGate,
+    /// There is no limit until the scheduler has passed its budget.
+    readahead: OnceLock<DiskAccount>,
     state: Locked<State>,
 }
 
@@ -36,17 +39,15 @@ pub(crate) struct DiskThrottle {
 struct State {
     limits: DiskLimits,
     sample: DiskSample,
-    /// When the reads that were admitted so far are paid for.
-    reads_paid_at: Instant,
 }
 
 impl DiskThrottle {
     pub(super) fn new(write_backs: JobQueue) -> Self {
-        let (gate, state) = Default::default();
-        Self { write_backs, running_write_backs: 0.into(), gate, state }
+        let (gate, readahead, state) = Default::default();
+        Self { write_backs, running_write_backs: 0.into(), gate, readahead, state }
     }
 
-    /// Has only the figures of steps, readahead and delayed writes.
+    /// Has only the figures of steps and delayed writes.
     pub(super) fn sample(&self) -> DiskSample {
         self.state.with(|state| state.sample)
     }
@@ -55,6 +56,10 @@ impl DiskThrottle {
         self.state.with(|state| state.limits = limits);
         let jobs = limits.write_back_requests.and_then(|it| NonZeroUsize::new(it as usize));
         self.write_backs.throttle(jobs);
+    }
+
+    pub(super) fn set_budget(&self, budget: &DiskBudget) {
+        self.readahead.get_or_init(|| budget.account(WorkClass::Readahead));
     }
 
     /// Calls `write` for consecutive parts of `range`, until one fails. The running write-backs
@@ -123,35 +128,40 @@ impl DiskThrottle {
     /// Counts an uncached read as a step, unless its size leaves its time without meaning.
     pub(super) fn add_read(&self, bytes: u32, time: Duration) {
         if u64::from(bytes) <= REQUEST_BYTES {
-            self.state.with(|state| {
-                state.sample.started_steps += 1;
-                state.end_step(time);
-            });
+            self.state.with(|state| state.add_step(time));
         }
     }
 
-    /// Charges one readahead to the rate, and returns when it may start.
+    /// Charges one readahead to the budget, and returns when it may start.
     pub(crate) fn reserve_read(&self, now: Instant) -> Instant {
-        self.state.with(|state| {
-            let due_at = state.reads_paid_at.clamp(now, now + READ_DELAY_MAX);
-            state.reads_paid_at = due_at + state.cost(state.window_bytes());
-            due_at
-        })
+        let Some(account) = self.readahead.get() else { return now };
+        // Readers that do not wait for a longer debt must not add to it, or it would never end.
+        if account.delay(now) >= READ_DELAY_MAX {
+            return now + READ_DELAY_MAX;
+        }
+        now + account.charge(now, self.window_bytes() as usize).min(READ_DELAY_MAX)
     }
 
     /// Follows [`Self::reserve_read`] on a disk thread, and corrects its charge.
     pub(super) fn read_ahead(&self, clock: Clock, file: &OpenFile, needed: Range<u64>) {
-        let window_bytes = self.state.with(|it| it.window_bytes());
+        let window_bytes = self.window_bytes();
         let (bytes, time) = self.transfer(clock, file, || file.read_ahead(needed, window_bytes));
-        self.state.with(|state| {
-            let paid_at = (state.reads_paid_at + state.cost(bytes)).since(Instant::ZERO);
-            state.reads_paid_at = Instant::ZERO + paid_at.saturating_sub(state.cost(window_bytes));
-            if bytes > 0 {
-                state.sample.read_bytes += bytes;
-                state.sample.started_steps += 1;
-                state.end_step(time);
-            }
-        });
+        if bytes > 0 {
+            self.state.with(|state| state.add_step(time));
+        }
+        let Some(account) = self.readahead.get() else { return };
+        // Another connection may have read the same range meanwhile, which then costs nothing.
+        let cost = if bytes > 0 { bytes.max(OPERATION_BYTES_MIN as u64) } else { 0 };
+        match cost.checked_sub(window_bytes) {
+            Some(excess) => _ = account.charge_part(clock.mono(), excess as usize),
+            None => account.refund((window_bytes - cost) as usize),
+        }
+    }
+
+    /// The readahead after one cache miss, in whole requests.
+    fn window_bytes(&self) -> u64 {
+        let bytes = self.readahead.get().and_then(DiskAccount::read_bytes);
+        bytes.unwrap_or(READAHEAD_BYTES).clamp(1, READAHEAD_BYTES).next_multiple_of(REQUEST_BYTES)
     }
 }
 
@@ -169,13 +179,10 @@ impl State {
         self.sample.steps = (self.sample.steps.0 + 1, self.sample.steps.1 + time);
     }
 
-    fn window_bytes(&self) -> u64 {
-        let bytes = self.limits.readahead_bytes.unwrap_or(READAHEAD_BYTES);
-        bytes.clamp(1, READAHEAD_BYTES).next_multiple_of(REQUEST_BYTES)
-    }
-
-    fn cost(&self, bytes: u64) -> Duration {
-        Duration::from_nanos(self.limits.read_rate.map_or(0, |rate| bytes * 1_000_000_000 / rate))
+    /// Counts a step that was not known to be one when it started.
+    fn add_step(&mut self, time: Duration) {
+        self.sample.started_steps += 1;
+        self.end_step(time);
     }
 }
 
@@ -237,9 +244,14 @@ mod tests {
 
     #[test]
     fn readers_share_the_rate_and_each_waits_for_a_bounded_time() {
-        let (read_rate, readahead_bytes) = (Some(20 * REQUEST_BYTES), Some(1));
-        let throttle = throttle(DiskLimits { read_rate, readahead_bytes, ..DiskLimits::default() });
+        let (throttle, budget) = (throttle(DiskLimits::default()), DiskBudget::default());
+        let limits = io_api::ClassLimits { floor: 20 * REQUEST_BYTES, read_bytes: 1 };
+        budget.set(Instant::ZERO, 3.0 * REQUEST_BYTES as f64, |_| Some(limits));
+        throttle.set_budget(&budget);
         let wait = |()| throttle.reserve_read(Instant::ZERO).since(Instant::ZERO).as_millis();
         assert_eq!([(); 5].map(wait), [0, 50, 100, 125, 125]);
+        assert!([(); 1_000].map(wait).iter().all(|ms| *ms <= 125));
+        let later = Instant::ZERO + Duration::from_millis(400);
+        assert_eq!(throttle.reserve_read(later), later, "the debt is bounded too");
     }
 }

@@ -1,6 +1,6 @@
-//! Keeps the queue of one disk short, by adapting the limits on write-back, readahead and
-//! compaction to its measured latency (decision 0075). Any shard's sample advances it, once per
-//! interval.
+//! Keeps the queue of one disk short, by adapting the limit on write-back and the shared rate of
+//! background work to its measured latency (decisions 0075 and 0113). Any shard's sample advances
+//! it, once per interval.
 
 use base::{Duration, Instant};
 use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
@@ -22,12 +22,10 @@ const REQUESTS_MAX: f64 = 192.0;
 const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 1.1;
 const CALM_INCREASE: f64 = 2.0;
-/// A limit on bytes does not rise beyond this multiple of their rate.
+/// The shared rate rises only while it is below this multiple of what the work reaches.
 const HEADROOM: f64 = 4.0;
 /// After this time without a slow interval, a limit that is in use doubles with each.
 const CALM_AFTER: Duration = Duration::from_secs(2);
-/// After this time without use, it starts again from the floor.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The lowest shared rate, in bytes per second. Each class of work has its floor besides.
 const SHARED_RATE_MIN: f64 = (1 << 20) as f64;
 /// Up to this shared rate, the work is as good as confined to its floors.
@@ -40,8 +38,6 @@ const EMPTIED_QUEUE_BASE_MAX: Duration = Duration::from_millis(12);
 /// What the limits must leave room for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
-    /// The lowest limit on reads, in bytes per second. `None` if there is no producer to protect.
-    pub(crate) read_floor: Option<u64>,
     /// Whether there are producers to protect. Otherwise, background work has no limits.
     pub(crate) is_busy: bool,
     /// See [`io_api::DiskBudget::transferred_bytes`].
@@ -59,7 +55,6 @@ pub(crate) struct DiskLatency {
     /// `None` until the first adjustment.
     requests: Option<f64>,
     background: BackgroundRate,
-    reads: ByteLimit,
     calm_at: Instant,
     /// For how long the disk has been slow in total, since the limits became the lowest.
     slow_at_floor: Duration,
@@ -112,51 +107,6 @@ impl BackgroundRate {
     }
 }
 
-/// A limit in bytes per second that follows the latency.
-#[derive(Debug, Default)]
-struct ByteLimit {
-    rate: f64,
-    floor: f64,
-    /// The bytes per second of the last interval.
-    reached: f64,
-    /// The bytes up to the end of that interval.
-    bytes: u64,
-    used_at: Instant,
-}
-
-impl ByteLimit {
-    /// `None` if there is no floor.
-    fn above(&self, floor: Option<u64>) -> Option<f64> {
-        floor.map(|floor| self.rate.max(floor as f64))
-    }
-
-    fn end_interval(&mut self, now: Instant, elapsed: Duration, bytes: u64, floor: Option<u64>) {
-        self.reached = bytes.saturating_sub(self.bytes) as f64 / elapsed.as_secs_f64();
-        (self.bytes, self.floor) = (bytes.max(self.bytes), floor.unwrap_or(0) as f64);
-        if self.reached > 0.0 {
-            self.used_at = now;
-        } else if now >= self.used_at + IDLE_AFTER {
-            self.rate = 0.0;
-        }
-    }
-
-    fn is_at_floor(&self) -> bool {
-        self.reached == 0.0 || self.rate <= self.floor && self.floor > 0.0
-    }
-
-    fn decrease(&mut self) {
-        let rate = self.rate.max(self.floor);
-        self.rate = rate.min(self.reached.max(rate / 2.0)) * DECREASE;
-    }
-
-    fn increase(&mut self, factor: f64) {
-        let rate = self.rate.max(self.floor);
-        if rate < self.reached * HEADROOM {
-            self.rate = rate * factor;
-        }
-    }
-}
-
 impl DiskLatency {
     pub(crate) fn on_sample(
         &mut self,
@@ -173,14 +123,11 @@ impl DiskLatency {
             self.adjust(now, sample, demand);
             (self.sample, self.sampled_at) = (sample, now);
         }
-        let read_rate = self.reads.above(demand.read_floor);
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL) as u64;
         DiskLimits {
             write_back_requests: (now >= self.behind_until).then_some(requests),
-            read_rate: read_rate.map(|it| it as u64),
-            readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
-            metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
-            empties_queue_before_syncs: demand.read_floor.is_some()
+            metadata_slice: demand.is_busy.then_some(METADATA_SLICE),
+            empties_queue_before_syncs: demand.is_busy
                 && self.base <= EMPTIED_QUEUE_BASE_MAX
                 && (self.behind_until..self.calm_at).contains(&now),
         }
@@ -225,7 +172,6 @@ impl DiskLatency {
         if self.queued >= SATURATED_AFTER {
             self.saturated_until = now + SATURATED_FOR;
         }
-        self.reads.end_interval(now, elapsed, sample.read_bytes, demand.read_floor);
         self.background.end_interval(elapsed, demand.transferred_bytes);
         let is_calm = now >= self.calm_at;
         let increase = if is_calm { CALM_INCREASE } else { INCREASE };
@@ -237,8 +183,7 @@ impl DiskLatency {
             return;
         };
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL);
-        let is_at_floor =
-            requests < 2.0 && self.background.is_lowest(demand) && self.reads.is_at_floor();
+        let is_at_floor = requests < 2.0 && self.background.is_lowest(demand);
         self.learn_base(
             latency,
             observed * u32::from(is_slow),
@@ -250,14 +195,12 @@ impl DiskLatency {
             let factor = DECREASE.min(self.target().div_duration_f64(latency));
             self.requests = Some((requests * factor).max(1.0));
             self.background.on_slow_interval();
-            self.reads.decrease();
             return;
         }
         if is_limited {
             self.requests = Some((requests * increase).min(REQUESTS_MAX));
         }
         self.background.on_fast_interval(elapsed, is_calm);
-        self.reads.increase(increase);
     }
 
     /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
@@ -276,8 +219,7 @@ mod tests {
     use super::*;
 
     const MB: u64 = 1_000_000;
-    const BUSY: Demand =
-        Demand { read_floor: Some(5 * MB), is_busy: true, transferred_bytes: 0, is_behind: false };
+    const BUSY: Demand = Demand { is_busy: true, transferred_bytes: 0, is_behind: false };
 
     #[derive(Default)]
     struct Disk {
@@ -343,7 +285,7 @@ mod tests {
     #[test]
     fn syncs_empty_only_a_recent_queue_that_delays_producers() {
         let (idle, behind) =
-            (Demand { read_floor: None, ..BUSY }, Demand { is_behind: true, ..BUSY });
+            (Demand { is_busy: false, ..BUSY }, Demand { is_behind: true, ..BUSY });
         for (ms, calm_steps, demand, expected) in [
             (20, 0, BUSY, true),
             (20, 19, BUSY, true),
@@ -366,20 +308,6 @@ mod tests {
             disk.latency.base = Duration::from_millis(base_ms);
             disk.step(40, BUSY);
             assert_eq!(disk.limits.empties_queue_before_syncs, expected, "{base_ms} ms");
-        }
-    }
-
-    #[test]
-    fn readers_get_most_of_the_spare_bandwidth_and_at_least_the_floor() {
-        for (spare, expected) in [(1_000, 800..1_000), (20, 16..20), (1, 5..8)] {
-            let mut disk = Disk::default();
-            let rate = settled(|| {
-                let rate = disk.limits.read_rate.unwrap_or(0);
-                disk.sample.read_bytes += rate / 10;
-                disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, BUSY);
-                rate
-            });
-            assert!(expected.contains(&(rate / MB)), "{spare} MB/s: {rate}");
         }
     }
 
@@ -427,9 +355,9 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_holds_back_write_back_that_is_behind_or_readers_of_an_idle_disk() {
+    fn no_limit_holds_back_write_back_that_is_behind_or_the_threads_of_an_idle_disk() {
         let mut disk = Disk::default();
-        disk.step(100, Demand { read_floor: None, is_behind: true, ..BUSY });
+        disk.step(100, Demand { is_busy: false, is_behind: true, ..BUSY });
         assert_eq!(disk.limits, DiskLimits::default());
     }
 

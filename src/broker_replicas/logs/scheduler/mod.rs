@@ -16,10 +16,10 @@
 //! | 8 | cold reads, compactions, uploads, removals | limited while busy, but outrun the appends |
 //! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
 
+mod cold_reads;
 mod election_pause;
 mod floors;
 mod pacer;
-mod rates;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ mod write_back;
 
 use base::{Duration, Instant, Token};
 use commitlog::LogEffects;
-use io_api::{ClassLimits, DiskSample, IoRates, IoSample, Tunable};
+use io_api::{ClassLimits, DiskLimits, DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
 use self::floors::Conditions;
@@ -36,7 +36,6 @@ pub(super) use self::pacer::FileWorkPacer;
 use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;
 use crate::budgets::disk_latency::Demand;
-use crate::budgets::disk_load::DiskLoad;
 use crate::budgets::file_work_rate::WorkSample;
 use crate::setup::Setup;
 
@@ -84,18 +83,9 @@ struct Directory {
     catch_up_bytes: u64,
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
-    is_saturated: bool,
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
-}
-
-impl Directory {
-    /// Copies the state that all shards share, so that reading it needs no lock.
-    fn observe(&mut self, now: Instant, load: &mut DiskLoad) {
-        self.is_saturated = load.latency.is_saturated(now);
-        self.saturated_time = load.latency.saturated_time();
-    }
 }
 
 impl Scheduler {
@@ -129,59 +119,72 @@ impl Scheduler {
         has_space: impl Fn(u16) -> bool,
     ) -> &IoRates {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
-        let is_busy = |rate: &u64| *rate >= BUSY_RATE_MIN.get(setup.tuning).into();
-        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
         self.rates.disks.clear();
-        for (index, it) in (0..).zip(&mut self.directories) {
-            it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
-            it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
-            let budgets = &setup.shared.logs.disks[usize::from(index)];
-            let is_behind = self.write_back.is_full(index)
-                || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
-            let work = WorkSample {
-                turn_delay: sample.turn_delay,
-                write_delay: it.sample.write_delay,
-                started: budgets.file_work.total(),
-            };
-            let file_work_rate = budgets.load.with(|load| {
-                it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
-                it.defers_work = is_busy(&it.write_rate) && has_space(index);
-                let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
-                // No reader has to outrun the copies for a replica that catches up.
-                let live_rate = it.write_rate.saturating_sub(catch_up_rate);
-                let demand = Demand {
-                    read_floor: is_busy(&it.write_rate)
-                        .then(|| rates::disk_read_floor(live_rate, floor)),
-                    is_busy: is_busy(&it.write_rate),
-                    transferred_bytes: budgets.background.transferred_bytes(),
-                    is_behind,
-                };
-                self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
-                it.observe(now, load);
-                let conditions = Conditions {
-                    write_rate: it.write_rate,
-                    live_rate,
-                    removal_backlog: load.removal_backlog(it.sample.pending_removal_bytes),
-                    is_busy: demand.is_busy,
-                    is_saturated: it.is_saturated,
-                    has_space: has_space(index),
-                };
-                budgets.background.set(now, load.latency.shared_rate(), |class| {
-                    let floor = floors::floor(class, conditions, &setup.config)?;
-                    Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
-                });
-                let logs_per_second = load.file_work.on_sample(now, work);
-                is_busy(&live_rate).then_some(logs_per_second)
-            });
-            budgets.file_work.set_rate(now, file_work_rate);
+        for index in 0..self.directories.len() as u16 {
+            let limits = self.limit_directory(setup, now, sample, (index, has_space(index)));
+            self.rates.disks.push(limits);
+            if self.write_back.blocked_logs(index) > 0 {
+                self.directories[usize::from(index)].blocked_time += elapsed;
+            }
         }
         // Cold reads compete for the cores, which serve all directories.
-        let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
-        self.rates.cold_reads = busy.zip(sample.cold_reads).and_then(|(write_rate, reads)| {
-            rates::cold_reads(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
+        let write_rate = self.directories.iter().map(|it| it.write_rate).sum();
+        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
+        let reads = sample.cold_reads.filter(|_| is_busy(setup, write_rate));
+        self.rates.cold_reads = reads.and_then(|reads| {
+            cold_reads::next_limit(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
         });
         self.check_memory(setup, sample);
         &self.rates
+    }
+
+    /// Adds the shard's sample to the load of a directory, and sets the rates that all shards
+    /// share there. Returns the limits for the driver.
+    fn limit_directory(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &IoSample,
+        (index, has_space): (u16, bool),
+    ) -> DiskLimits {
+        let it = &mut self.directories[usize::from(index)];
+        let budgets = &setup.shared.logs.disks[usize::from(index)];
+        it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
+        let is_behind = self.write_back.is_full(index)
+            || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
+        let work = WorkSample {
+            turn_delay: sample.turn_delay,
+            write_delay: it.sample.write_delay,
+            started: budgets.file_work.total(),
+        };
+        budgets.load.with(|load| {
+            it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
+            let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
+            let live_rate = it.write_rate.saturating_sub(catch_up_rate);
+            let demand = Demand {
+                is_busy: is_busy(setup, it.write_rate),
+                transferred_bytes: budgets.background.transferred_bytes(),
+                is_behind,
+            };
+            let limits = load.latency.on_sample(now, it.sample, demand);
+            it.defers_work = demand.is_busy && has_space;
+            it.saturated_time = load.latency.saturated_time();
+            let conditions = Conditions {
+                write_rate: it.write_rate,
+                live_rate,
+                removal_backlog: load.removal_backlog(it.sample.pending_removal_bytes),
+                is_busy: demand.is_busy,
+                is_saturated: load.latency.is_saturated(now),
+                has_space,
+            };
+            budgets.background.set(now, load.latency.shared_rate(), |class| {
+                let floor = floors::floor(class, conditions, &setup.config)?;
+                Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
+            });
+            let logs_per_second = load.file_work.on_sample(now, work);
+            budgets.file_work.set_rate(now, is_busy(setup, live_rate).then_some(logs_per_second));
+            limits
+        })
     }
 
     /// Only some samples have the memory, so the shards share the latest.
@@ -238,4 +241,9 @@ impl Scheduler {
     pub(super) fn count_catch_up(&mut self, directory: u16, bytes: usize) {
         self.directories[usize::from(directory)].catch_up_bytes += bytes as u64;
     }
+}
+
+/// Whether appends at this many bytes per second come from producers that need protection.
+fn is_busy(setup: &Setup, write_rate: u64) -> bool {
+    write_rate >= BUSY_RATE_MIN.get(setup.tuning).into()
 }

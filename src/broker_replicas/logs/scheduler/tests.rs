@@ -108,9 +108,15 @@ fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     node.sample.disks[0].started_steps = 1;
     let rates = node.run(10, 8 * MB);
     let floors = || [WorkClass::Removals, WorkClass::Uploads].map(|it| rates.budgets[0].floor(it));
-    assert_eq!([0, 1].map(|it| node.other.directories[it].is_saturated), [true, false]);
+    let is_saturated = |it: usize| {
+        node.setup.shared.logs.disks[it].load.with(|load| load.latency.is_saturated(node.now))
+    };
+    assert_eq!([0, 1].map(is_saturated), [true, false]);
     assert_eq!(floors(), [50 * MB, (4 << 20) + 8 * MB].map(Some));
-    assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
+    assert_eq!(
+        [0, 1].map(|it| rates.budgets[it].floor(WorkClass::Readahead)),
+        [Some(10 * MB), None]
+    );
     assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);
     assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
     node.has_space = false;
@@ -124,7 +130,7 @@ fn readers_of_a_slow_disk_outrun_the_producers_but_not_the_replicas_that_catch_u
     let mut floor = |catch_up_rate: u64| {
         let rates = [(); 30].map(|()| {
             node.writer.count_catch_up(0, catch_up_rate as usize / 10);
-            node.run(1, 40 * MB).disks[0].read_rate
+            node.run(1, 40 * MB).budgets[0].floor(WorkClass::Readahead)
         });
         rates[29]
     };
@@ -139,6 +145,16 @@ fn compactions_are_limited_only_in_a_busy_directory_that_has_space() {
     {
         node.has_space = has_space;
         assert_eq!(node.run(30, write_rate).budgets[0].floor(WorkClass::Compaction), expected);
+    }
+}
+
+#[test]
+fn every_class_keeps_a_floor_with_the_lowest_settings_and_only_catch_up_writes() {
+    let mut node = Node::new("corelane.cold.read.min.rate=1");
+    for _ in 0..30 {
+        node.writer.count_catch_up(0, MB as usize / 10);
+        let budget = &node.run(1, MB).budgets[0];
+        assert!(WorkClass::ALL.into_iter().all(|class| budget.floor(class) > Some(0)));
     }
 }
 

@@ -1,26 +1,20 @@
-//! The limits on background work while a node is busy, in bytes per second.
+//! Limits each connection that reads from the disk, while that takes a busy core from producers.
 
 use base::Duration;
 use io_api::ColdReads;
 
-/// Each kind of work may be this many times as fast as the appends, so that it catches up.
+/// A reader may be this many times as fast as the appends, so that it catches up.
 const CATCH_UP_FACTOR: u64 = 2;
 /// A turn that is later than this has delayed producers.
 const TURN_DELAY_MAX: Duration = Duration::from_millis(3);
 /// The rate of cold reads returns to where it caused a delay after about 35 samples.
 const DECREASE: f64 = 0.6;
 const INCREASE: f64 = 1.015;
-/// A slow disk leaves its readers this fraction of `corelane.cold.read.min.rate`. The whole
-/// default would be half of a small cloud volume.
-const DISK_FLOOR_DIVISOR: u64 = 10;
 
-/// What the readers of a directory get together, however slow its disk is. It outruns producers.
-pub(super) fn disk_read_floor(write_rate: u64, floor: u64) -> u64 {
-    (floor / DISK_FLOOR_DIVISOR).max(write_rate + write_rate / 4)
-}
-
+/// Returns the limit in bytes per second, which is at least `floor`.
+///
 /// Cold reads are harmless until the core misses its turns, so only that starts a limit.
-pub(super) fn cold_reads(
+pub(super) fn next_limit(
     write_rate: u64,
     limit: Option<u64>,
     (reads, elapsed): (ColdReads, Duration),
