@@ -6,13 +6,14 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use base::{Duration, Instant};
+use base::{Burst, Duration, Instant, SharedRate};
 
 /// The longest time for which one sync closes the gate. No sync or transfer waits longer.
 const CLOSED_MAX: Duration = Duration::from_millis(50);
-/// Syncs pay this multiple of that time, so a crowd of them leaves most of the time to transfers.
-const COST_FACTOR: u32 = 4;
-/// They can pay this far in advance, which covers the consecutive syncs of a segment checkpoint.
+/// The share of the time for which syncs may close it, so that a crowd of them leaves the rest to
+/// transfers.
+const CLOSED_SHARE: f64 = 0.25;
+/// They can save that share of this time, which covers the consecutive syncs of a checkpoint.
 const CREDIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -21,13 +22,21 @@ pub(super) struct CommitGate {
     changed: Condvar,
 }
 
-#[derive(Default)]
 struct State {
     transfers: usize,
     /// The syncs that have closed the gate and have not ended.
     syncs: usize,
     closed_until: Instant,
-    paid_until: Instant,
+    /// The nanoseconds for which syncs may close the gate.
+    closed_time: SharedRate,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        let closed_time = SharedRate::new(Burst::Saved(CREDIT));
+        closed_time.set_rate(Instant::ZERO, Some(CLOSED_SHARE * 1e9));
+        Self { transfers: 0, syncs: 0, closed_until: Instant::ZERO, closed_time }
+    }
 }
 
 impl CommitGate {
@@ -83,20 +92,18 @@ impl CommitGate {
 impl State {
     /// Returns whether a sync that starts now closes the gate. If so, it pays for the longest time.
     fn close(&mut self, now: Instant) -> bool {
-        if self.transfers == 0 || self.paid_until >= now + CREDIT {
+        if self.transfers == 0 || !self.closed_time.delay(now).is_zero() {
             return false;
         }
         self.syncs += 1;
         self.closed_until = now + CLOSED_MAX;
-        self.paid_until = self.paid_until.max(now) + CLOSED_MAX * COST_FACTOR;
+        self.closed_time.record(now, CLOSED_MAX.as_nanos() as usize);
         true
     }
 
     /// Refunds what that sync has not used. Returns whether the gate is open.
     fn open(&mut self, time: Duration) -> bool {
-        let refund = CLOSED_MAX.saturating_sub(time) * COST_FACTOR;
-        self.paid_until =
-            Instant::ZERO + self.paid_until.since(Instant::ZERO).saturating_sub(refund);
+        self.closed_time.refund(CLOSED_MAX.saturating_sub(time).as_nanos() as usize);
         self.syncs -= 1;
         self.syncs == 0
     }
