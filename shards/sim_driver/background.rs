@@ -1,28 +1,44 @@
-//! What the disk scheduler learns of a simulated process, and the checks of the rates that it sets.
+//! What the disk scheduler learns of a simulated process, and checks of the limits that it sets.
 //!
-//! Copies take the time that their rate demands. Discarded files disappear at once, as small ones
-//! do in production, but their bytes stay pending until the rate has paid for them. There is no
-//! page cache, so all file reads for sends count as cold, and none is postponed.
+//! Write-backs and small reads are timed as steps, so their latency drives the feedback.
+//! Copies wait for the budget. Discarded files disappear at once, as small ones do in production,
+//! but their bytes stay pending until the budget has paid for them. There is no page cache, so all
+//! file reads for sends count as cold, and none is postponed.
 
 use base::{Duration, Instant};
 use io_api::{
-    ColdReads, DiskSample, DiskStall, IoRates, IoSample, RemoteOperation, Space, WorkClass,
+    ColdReads, DiskBudget, DiskSample, DiskStall, IoRates, IoSample, RemoteOperation, Space,
+    WorkClass,
 };
 
-/// The longest time that a rate may need for the pending removals.
-const REMOVAL_SECONDS_MAX: u64 = 30;
+/// The longest time that a rate may need for the pending removals, which is on a saturated disk.
+const REMOVAL_SECONDS_MAX: u64 = 120;
+/// As in production, the time of a larger read says nothing about the disk's queue.
+const STEP_READ_BYTES_MAX: u32 = 256 << 10;
 /// The log directories for which a sample has figures.
 const DIRECTORIES: usize = 4;
 
-/// The node has one disk, which is reported as its first log directory. All of them report a stall.
+/// The node has one disk, which is reported as its first log directory. All of them report its
+/// steps and its stall.
 #[derive(Debug, Default)]
 pub(crate) struct Background {
     pub(crate) pending_removal_bytes: u64,
     pub(crate) read_bytes: u64,
     /// When each pending sync, write and write-back began, and when it will complete.
     delays: Vec<(Instant, Instant)>,
+    /// The steps that have not been counted as completed.
+    running: Vec<Step>,
+    /// Has only the figures of steps.
+    steps: DiskSample,
     rates: IoRates,
     sampled_at: Instant,
+}
+
+#[derive(Debug)]
+struct Step {
+    start: Instant,
+    end: Instant,
+    is_write_back: bool,
 }
 
 impl Background {
@@ -37,7 +53,8 @@ impl Background {
         self.delays.retain(|(_, end)| now < *end);
         let writes = self.delays.first().map_or(Duration::ZERO, |(start, _)| now.since(*start));
         let stall = DiskStall { writes, reads: Duration::ZERO };
-        let mut disks = vec![DiskSample { stall, ..DiskSample::default() }; DIRECTORIES];
+        self.complete_steps(now);
+        let mut disks = vec![DiskSample { stall, ..self.steps }; DIRECTORIES];
         disks[0].pending_removal_bytes = pending_removal_bytes;
         IoSample {
             disks,
@@ -53,17 +70,37 @@ impl Background {
         self.delays.push((now, end));
     }
 
+    /// A read begins now, and completes at `end`.
+    pub(crate) fn add_read(&mut self, now: Instant, end: Instant, bytes: u32) {
+        if bytes <= STEP_READ_BYTES_MAX {
+            self.start_step(Step { start: now, end, is_write_back: false });
+        }
+    }
+
+    /// A write-back begins now, and completes at `end`. It counts as one request, and never waits
+    /// for the limit on those.
+    pub(crate) fn add_write_back(&mut self, now: Instant, end: Instant) {
+        self.add_delay(now, end);
+        self.start_step(Step { start: now, end, is_write_back: true });
+        let requests = self.running.iter().filter(|it| it.is_write_back).count() as u64;
+        let limit = self.rates.disks.first().and_then(|it| it.write_back_requests);
+        self.steps.limited_steps += u64::from(limit.is_some_and(|limit| requests >= limit));
+    }
+
     pub(crate) fn set_rates(&mut self, rates: &IoRates) {
         self.rates.clone_from(rates);
         assert!(rates.cold_reads != Some(0), "cold reads starve");
+        assert!(
+            rates.disks.iter().all(|it| it.write_back_requests != Some(0)),
+            "write-back starves"
+        );
         let needed = self.pending_removal_bytes / REMOVAL_SECONDS_MAX;
         assert!(self.removal_rate().is_none_or(|it| it >= needed), "removals lag: {rates:?}");
     }
 
     /// The time that an operation waits for the budget. `mono` is the node's own time.
     pub(crate) fn pace(&self, operation: &RemoteOperation, mono: Instant) -> Duration {
-        let (RemoteOperation::Copy(upload), Some(budget)) = (operation, self.rates.budgets.first())
-        else {
+        let (RemoteOperation::Copy(upload), Some(budget)) = (operation, self.budget()) else {
             return Duration::ZERO;
         };
         let account = budget.account(WorkClass::Uploads);
@@ -71,7 +108,26 @@ impl Background {
         account.delay(mono)
     }
 
+    /// That of the first log directory.
+    pub(crate) fn budget(&self) -> Option<&DiskBudget> {
+        self.rates.budgets.first()
+    }
+
+    fn start_step(&mut self, step: Step) {
+        self.complete_steps(step.start);
+        self.steps.started_steps += 1;
+        self.running.push(step);
+    }
+
+    fn complete_steps(&mut self, now: Instant) {
+        let (count, time) = &mut self.steps.steps;
+        for step in self.running.extract_if(.., |it| it.end <= now) {
+            *count += 1;
+            *time += step.end.since(step.start);
+        }
+    }
+
     fn removal_rate(&self) -> Option<u64> {
-        self.rates.budgets.first()?.floor(WorkClass::Removals)
+        self.budget()?.floor(WorkClass::Removals)
     }
 }

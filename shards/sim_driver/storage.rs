@@ -205,12 +205,13 @@ impl Storage {
                     self.steps.push(at, Step { shard, action: Action::Perform(effect) });
                 }
             }
-            FileEffect::Read { ref file, .. } => {
+            FileEffect::Read { ref file, length, .. } => {
                 let delay = match self.fault(&file.path()) {
                     Some(DirectoryFault::SlowReads(delay)) => delay,
                     _ => self.faults.read,
                 };
                 let at = self.schedule_on_file(now, file, delay);
+                self.background.add_read(now, at, length);
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Sync { token, file } => {
@@ -219,7 +220,7 @@ impl Storage {
             }
             FileEffect::WriteBack { ref file, .. } => {
                 let at = self.sync_delay(&file.path()).after(now, &mut self.random);
-                self.background.add_delay(now, at);
+                self.background.add_write_back(now, at);
                 self.steps.push(at, Step { shard, action: Action::Perform(effect) });
             }
             FileEffect::Allocate { ref file, .. } | FileEffect::Truncate { ref file, .. } => {

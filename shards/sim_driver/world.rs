@@ -326,6 +326,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         gauges.filter(|(.., value)| *value > 0).collect()
     }
 
+    /// The budget for background work that a node has last passed for its first log directory.
+    pub fn disk_budget(&self, node: NodeId) -> Option<&io_api::DiskBudget> {
+        self.nodes[node].storage.background.budget()
+    }
+
     /// The latest report of each machine of a node that has published one.
     pub fn reports(&self, node: NodeId) -> Vec<Report> {
         let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);

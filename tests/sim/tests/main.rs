@@ -9,6 +9,7 @@ mod crowds;
 mod damage_reports;
 mod deletions;
 mod demotion;
+mod disk_budget;
 mod dismissal;
 mod doubtful_reads;
 mod drains;
