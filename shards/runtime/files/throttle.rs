@@ -53,6 +53,7 @@ impl DiskThrottle {
     }
 
     pub(super) fn set_limits(&self, limits: DiskLimits) {
+        assert!(limits.write_back_requests != Some(0), "write-back would starve");
         self.state.with(|state| state.limits = limits);
         let jobs = limits.write_back_requests.and_then(|it| NonZeroUsize::new(it as usize));
         self.write_backs.throttle(jobs);

@@ -55,6 +55,7 @@ impl ColdReadPacer {
     }
 
     pub(crate) fn set_rate(&mut self, rate: Option<u64>) {
+        assert!(rate != Some(0), "cold readers would starve");
         self.rate = rate;
     }
 
