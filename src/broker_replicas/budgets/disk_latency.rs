@@ -90,7 +90,8 @@ impl BackgroundRate {
         self.reached == 0.0 || demand.is_busy && self.limit <= SHARED_RATE_LOW
     }
 
-    /// An interval with little work says little about the disk, so it at most halves the start.
+    /// The limit falls below what was reached. That counts as at least half of the limit, because
+    /// the work may have paused for other reasons.
     fn on_slow_interval(&mut self) {
         self.limit = self.reached.clamp(self.limit() / 2.0, self.limit()) * DECREASE;
     }

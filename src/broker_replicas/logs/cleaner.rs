@@ -5,6 +5,9 @@
 //! longest, and borrows as much of the node's dedupe buffer as its dirty records can need. While it
 //! is busy or waits for that memory, the express lane takes the coordinators' logs and small ones,
 //! with a small map from the node's reserve. A long compaction therefore delays only large logs.
+//!
+//! A running compaction is slowed only by the two rates in its [`CleaningLimits`]: the configured
+//! one, and the budget that the `scheduler` sets for its log directory.
 
 mod backlog;
 #[cfg(test)]
@@ -259,10 +262,9 @@ impl Cleaner {
         let wanted = if lane == MAIN { dirty.map_bytes(load_factor) } else { 0 };
         let bytes = wanted.max(self.limits.map_bytes_min()).min(map_bytes_max);
         let Some(loan) = self.lanes[lane].memory.borrow(cx.now.mono, bytes) else { return };
+        let disk = cx.setup.shared.logs.account(logs[token].directory(), WorkClass::Compaction);
         let limits = CleaningLimits {
-            disk: Some(
-                cx.setup.shared.logs.account(logs[token].directory(), WorkClass::Compaction),
-            ),
+            disk: Some(disk),
             map_bytes: loan.amount(),
             map_load_factor: load_factor,
             loan: Some(loan),

@@ -1,20 +1,23 @@
 //! Decides when the work of each log directory may run, and how fast (decision 0075).
 //!
 //! A directory to which all shards append more than a trickle is *busy*, and lower priorities
-//! yield. They yield further if its latency shows that it is *saturated*. Drivers only measure and
-//! enforce.
+//! yield there. Drivers only measure and enforce. `docs/contributing/disk_scheduler.md` lists every
+//! mechanism.
 //!
 //! | Priority | Work | Rule |
 //! |---|---|---|
-//! | 1 | requested syncs, and the seals that they wait for | never delayed |
+//! | 1 | requested syncs | wait only for ext4's running transfers, or 5 ms for a journal's round |
 //! | 2 | appends of in-sync followers | wait at 5/4 of the cap on dirty bytes |
 //! | 3 | appends of producers | wait at the cap |
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
 //! | 6 | creations, recoveries | a few at a time; unawaited creations slow down for appends |
 //! | 7 | seals, deletions of segments and logs | as creations; seals are spread out while busy |
-//! | 8 | cold reads, compactions, uploads, removals | limited while busy, but outrun the appends |
-//! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
+//! | 8 | each [`io_api::WorkClass`], such as compaction | is charged to the directory's budget |
+//!
+//! The driver times the disk's steps, and `budgets::disk_latency` turns their latency into the
+//! shared rate of that [`io_api::DiskBudget`]. `floors` gives the rate that each class has besides,
+//! and says when a class has no limit at all. [`Scheduler::limit_directory`] sets both.
 
 mod cold_reads;
 mod election_pause;
@@ -41,11 +44,11 @@ use crate::setup::Setup;
 
 /// Logs of one log directory that a shard creates at a time, if the node has slots for them.
 const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
-/// The same for logs that it recovers. Each holds a read of up to 1 MiB.
+/// Logs that a shard recovers at a time. Each holds a read of up to 1 MiB.
 const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
-/// The same for logs that seal or delete a segment, unless that is urgent.
+/// Logs that seal or delete a segment at a time, unless that is urgent.
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
-/// The same for deleted logs whose files are removed.
+/// Deleted logs whose files are removed at a time.
 const REMOVALS_MAX: Tunable = Tunable::new("removed logs", 1, 4);
 const CREATION_SPREAD: Spread =
     Spread { min: Duration::ZERO, max: Duration::from_secs(8), group: 4 };
@@ -216,7 +219,7 @@ impl Scheduler {
         self.maintenance.pop_spaced(now, MAINTENANCE_SPREAD, is_busy, wake_at).map(|(log, ())| log)
     }
 
-    /// The same for a deleted log whose files may be removed.
+    /// The next deleted log whose files may be removed.
     pub(super) fn next_removed(
         &mut self,
         now: Instant,
@@ -226,7 +229,7 @@ impl Scheduler {
         self.removals.pop_spaced(now, REMOVAL_SPREAD, is_busy, wake_at)
     }
 
-    /// The same for a log that may be created or recovered, with its first effects.
+    /// The next log that may be created or recovered, with its first effects.
     pub(super) fn next_opened(
         &mut self,
         now: Instant,
