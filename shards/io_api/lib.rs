@@ -13,6 +13,7 @@
 //! Depends on: `base`, `bytes`. Deliberately absent: Kafka's protocol and file formats.
 
 mod computation;
+mod disk_budget;
 mod effect;
 mod event;
 mod file;
@@ -25,6 +26,7 @@ mod tls;
 mod tuning;
 
 pub use computation::Computation;
+pub use disk_budget::{ClassLimits, DiskAccount, DiskBudget, OPERATION_BYTES_MIN, WorkClass};
 pub use effect::{Effect, Effects, Lane, Report};
 pub use event::Event;
 pub use file::{
@@ -33,9 +35,10 @@ pub use file::{
 };
 pub use machine::{BUSY_SAMPLE_INTERVAL, Machine};
 pub use remote::{
-    DOWNLOADS_PER_READ, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
-    RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment, RemoteStorage,
-    RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX, UploadCheck,
+    DOWNLOADS_PER_READ, ReadPace, RemoteCallback, RemoteEffect, RemoteError, RemoteErrorKind,
+    RemoteEvent, RemoteIndex, RemoteOperation, RemoteOutcome, RemoteResult, RemoteSegment,
+    RemoteStorage, RemoteThreads, SegmentDescription, SegmentUpload, UPLOAD_DURATION_MAX,
+    UploadCheck,
 };
 pub use schedule::{ColdReads, DiskLimits, DiskSample, DiskStall, IoRates, IoSample};
 pub use short_reads::{ExpectedRead, ListedSizes, ReadRetries};

@@ -326,6 +326,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         gauges.filter(|(.., value)| *value > 0).collect()
     }
 
+    /// The budget for background work that a node has last passed for its first log directory.
+    pub fn disk_budget(&self, node: NodeId) -> Option<&io_api::DiskBudget> {
+        self.nodes[node].storage.background.budget()
+    }
+
     /// The latest report of each machine of a node that has published one.
     pub fn reports(&self, node: NodeId) -> Vec<Report> {
         let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
@@ -718,7 +723,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 self.object_store.on_submitted(from.node, &effect);
                 let (at, process) =
                     (self.now + self.object_store.latency(), self.process(from.node).number);
-                let at = self.nodes[from.node].storage.background.pace(&effect.operation, at);
+                let mono = self.clock_of(from.node).mono;
+                let at =
+                    at + self.nodes[from.node].storage.background.pace(&effect.operation, mono);
                 self.queue.push(at, Item::Remote { from, process, effect });
             }
             Effect::SetRemoteThreads(it) => self.object_store.on_resized(from.node, it),

@@ -1,6 +1,6 @@
-//! Keeps the queue of one disk short, by adapting the limits on write-back, readahead and
-//! compaction to its measured latency (decision 0075). Any shard's sample advances it, once per
-//! interval.
+//! Keeps the queue of one disk short, by adapting the limit on write-back and the shared rate of
+//! background work to its measured latency (decisions 0075 and 0113). Any shard's sample advances
+//! it, once per interval.
 
 use base::{Duration, Instant};
 use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};
@@ -21,12 +21,15 @@ const REQUESTS_MAX: f64 = 192.0;
 /// With these factors, a disk under excess demand is slow in about one of five intervals.
 const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 1.1;
-/// A limit on bytes does not rise beyond this multiple of their rate.
+const CALM_INCREASE: f64 = 2.0;
+/// The shared rate rises only while it is below this multiple of what the work reaches.
 const HEADROOM: f64 = 4.0;
 /// After this time without a slow interval, a limit that is in use doubles with each.
 const CALM_AFTER: Duration = Duration::from_secs(2);
-/// After this time without use, it starts again from the floor.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
+/// The lowest shared rate, in bytes per second. Each class of work has its floor besides.
+const SHARED_RATE_MIN: f64 = (1 << 20) as f64;
+/// Up to this shared rate, the work is as good as confined to its floors.
+const SHARED_RATE_LOW: f64 = 4.0 * SHARED_RATE_MIN;
 /// The kernel would let a thread that creates or removes logs keep a shard's CPU for milliseconds.
 const METADATA_SLICE: Duration = Duration::from_micros(200);
 /// A disk with a higher base latency would be idle for long during the round trips of a sync.
@@ -35,12 +38,10 @@ const EMPTIED_QUEUE_BASE_MAX: Duration = Duration::from_millis(12);
 /// What the limits must leave room for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
-    /// The lowest limit on reads, in bytes per second. `None` if there is no producer to protect.
-    pub(crate) read_floor: Option<u64>,
-    /// The same for the reads and writes of compactions.
-    pub(crate) compaction_floor: Option<u64>,
-    /// What compactions have read and written since the node's start.
-    pub(crate) compacted_bytes: u64,
+    /// Whether there are producers to protect. Otherwise, background work has no limits.
+    pub(crate) is_busy: bool,
+    /// See [`io_api::DiskBudget::transferred_bytes`].
+    pub(crate) transferred_bytes: u64,
     /// Whether appends are about to wait for write-back, so that its throughput matters most.
     pub(crate) is_behind: bool,
 }
@@ -53,8 +54,7 @@ pub(crate) struct DiskLatency {
     base: Duration,
     /// `None` until the first adjustment.
     requests: Option<f64>,
-    reads: ByteLimit,
-    compactions: ByteLimit,
+    background: BackgroundRate,
     calm_at: Instant,
     /// For how long the disk has been slow in total, since the limits became the lowest.
     slow_at_floor: Duration,
@@ -65,48 +65,46 @@ pub(crate) struct DiskLatency {
     behind_until: Instant,
 }
 
-/// A limit in bytes per second that follows the latency.
+/// The rate that the classes of background work share, in bytes per second.
 #[derive(Debug, Default)]
-struct ByteLimit {
-    rate: f64,
-    floor: f64,
-    /// The bytes per second of the last interval.
+struct BackgroundRate {
+    limit: f64,
+    /// What the work has reached in the last interval, with its floors.
     reached: f64,
-    /// The bytes up to the end of that interval.
+    /// [`Demand::transferred_bytes`] at the end of that interval.
     bytes: u64,
-    used_at: Instant,
 }
 
-impl ByteLimit {
-    /// `None` if there is no floor.
-    fn above(&self, floor: Option<u64>) -> Option<f64> {
-        floor.map(|floor| self.rate.max(floor as f64))
+impl BackgroundRate {
+    fn limit(&self) -> f64 {
+        self.limit.max(SHARED_RATE_MIN)
     }
 
-    fn end_interval(&mut self, now: Instant, elapsed: Duration, bytes: u64, floor: Option<u64>) {
+    fn end_interval(&mut self, elapsed: Duration, bytes: u64) {
         self.reached = bytes.saturating_sub(self.bytes) as f64 / elapsed.as_secs_f64();
-        (self.bytes, self.floor) = (bytes.max(self.bytes), floor.unwrap_or(0) as f64);
-        if self.reached > 0.0 {
-            self.used_at = now;
-        } else if now >= self.used_at + IDLE_AFTER {
-            self.rate = 0.0;
-        }
+        self.bytes = bytes.max(self.bytes);
     }
 
-    fn is_at_floor(&self) -> bool {
-        self.reached == 0.0 || self.rate <= self.floor && self.floor > 0.0
+    /// Whether lower limits could not shorten the disk's queue.
+    fn is_lowest(&self, demand: Demand) -> bool {
+        self.reached == 0.0 || demand.is_busy && self.limit <= SHARED_RATE_LOW
     }
 
-    fn decrease(&mut self) {
-        let rate = self.rate.max(self.floor);
-        self.rate = rate.min(self.reached.max(rate / 2.0)) * DECREASE;
+    /// The limit falls below what was reached. That counts as at least half of the limit, because
+    /// the work may have paused for other reasons.
+    fn on_slow_interval(&mut self) {
+        self.limit = self.reached.clamp(self.limit() / 2.0, self.limit()) * DECREASE;
     }
 
-    fn increase(&mut self, factor: f64) {
-        let rate = self.rate.max(self.floor);
-        if rate < self.reached * HEADROOM {
-            self.rate = rate * factor;
-        }
+    fn on_fast_interval(&mut self, elapsed: Duration, is_calm: bool) {
+        self.limit = if self.limit() >= self.reached * HEADROOM {
+            // An unused limit fades, so that new work does not begin with a burst.
+            self.limit() / (1.0 + elapsed.as_secs_f64())
+        } else if is_calm {
+            self.limit().max(self.reached) * CALM_INCREASE
+        } else {
+            self.limit() * INCREASE
+        };
     }
 }
 
@@ -126,29 +124,25 @@ impl DiskLatency {
             self.adjust(now, sample, demand);
             (self.sample, self.sampled_at) = (sample, now);
         }
-        let read_rate = self.reads.above(demand.read_floor);
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL) as u64;
         DiskLimits {
             write_back_requests: (now >= self.behind_until).then_some(requests),
-            read_rate: read_rate.map(|it| it as u64),
-            readahead_bytes: read_rate.map(|it| (it * self.target().as_secs_f64()).ceil() as u64),
-            metadata_slice: demand.read_floor.map(|_| METADATA_SLICE),
-            empties_queue_before_syncs: demand.read_floor.is_some()
+            metadata_slice: demand.is_busy.then_some(METADATA_SLICE),
+            empties_queue_before_syncs: demand.is_busy
                 && self.base <= EMPTIED_QUEUE_BASE_MAX
                 && (self.behind_until..self.calm_at).contains(&now),
         }
     }
 
-    /// The limit on compactions, in bytes per second.
-    pub(crate) fn compaction_rate(&self, demand: Demand) -> Option<f64> {
-        self.compactions.above(demand.compaction_floor)
+    /// The bytes per second that the classes of background work share.
+    pub(crate) fn shared_rate(&self) -> f64 {
+        self.background.limit()
     }
 
-    /// The reads of all compactions grow until they have this size together. It rises only while
-    /// they are faster than the target, unless the floor needs larger ones.
-    pub(crate) fn compaction_read_bytes(&self, demand: Demand) -> Option<f64> {
-        let rate = self.compactions.reached.max(demand.compaction_floor? as f64);
-        Some(rate * self.target().as_secs_f64())
+    /// The size of the reads of a class: what the disk transfers during a step that is not slow.
+    /// A distant disk thus gets the large reads that it needs, and a narrow one a short queue.
+    pub(crate) fn read_bytes(&self, floor: u64) -> u64 {
+        (self.background.reached.max(floor as f64) * self.target().as_secs_f64()).ceil() as u64
     }
 
     pub(crate) fn is_saturated(&self, now: Instant) -> bool {
@@ -179,20 +173,18 @@ impl DiskLatency {
         if self.queued >= SATURATED_AFTER {
             self.saturated_until = now + SATURATED_FOR;
         }
-        self.reads.end_interval(now, elapsed, sample.read_bytes, demand.read_floor);
-        let (bytes, floor) = (demand.compacted_bytes, demand.compaction_floor);
-        self.compactions.end_interval(now, elapsed, bytes, floor);
-        let increase = if now >= self.calm_at { 2.0 } else { INCREASE };
+        self.background.end_interval(elapsed, demand.transferred_bytes);
+        let is_calm = now >= self.calm_at;
+        let increase = if is_calm { CALM_INCREASE } else { INCREASE };
         let Some(latency) = latency else {
-            // The compaction of a cached log has no steps.
+            // Work on cached data has no steps.
             if !is_stalled {
-                self.compactions.increase(increase);
+                self.background.on_fast_interval(elapsed, is_calm);
             }
             return;
         };
         let requests = self.requests.unwrap_or(REQUESTS_INITIAL);
-        let is_at_floor =
-            requests < 2.0 && self.reads.is_at_floor() && self.compactions.is_at_floor();
+        let is_at_floor = requests < 2.0 && self.background.is_lowest(demand);
         self.learn_base(
             latency,
             observed * u32::from(is_slow),
@@ -203,15 +195,13 @@ impl DiskLatency {
             // The queue is in proportion to the requests, so one step can end a long one.
             let factor = DECREASE.min(self.target().div_duration_f64(latency));
             self.requests = Some((requests * factor).max(1.0));
-            self.reads.decrease();
-            self.compactions.decrease();
+            self.background.on_slow_interval();
             return;
         }
         if is_limited {
             self.requests = Some((requests * increase).min(REQUESTS_MAX));
         }
-        self.reads.increase(increase);
-        self.compactions.increase(increase);
+        self.background.on_fast_interval(elapsed, is_calm);
     }
 
     /// The base rises only at the lowest limits, so that the node's own queue never counts as base.
@@ -230,12 +220,7 @@ mod tests {
     use super::*;
 
     const MB: u64 = 1_000_000;
-    const BUSY: Demand = Demand {
-        read_floor: Some(5 * MB),
-        compaction_floor: Some(5 * MB),
-        compacted_bytes: 0,
-        is_behind: false,
-    };
+    const BUSY: Demand = Demand { is_busy: true, transferred_bytes: 0, is_behind: false };
 
     #[derive(Default)]
     struct Disk {
@@ -301,7 +286,7 @@ mod tests {
     #[test]
     fn syncs_empty_only_a_recent_queue_that_delays_producers() {
         let (idle, behind) =
-            (Demand { read_floor: None, ..BUSY }, Demand { is_behind: true, ..BUSY });
+            (Demand { is_busy: false, ..BUSY }, Demand { is_behind: true, ..BUSY });
         for (ms, calm_steps, demand, expected) in [
             (20, 0, BUSY, true),
             (20, 19, BUSY, true),
@@ -328,44 +313,28 @@ mod tests {
     }
 
     #[test]
-    fn readers_get_most_of_the_spare_bandwidth_and_at_least_the_floor() {
-        for (spare, expected) in [(1_000, 800..1_000), (20, 16..20), (1, 5..8)] {
-            let mut disk = Disk::default();
-            let rate = settled(|| {
-                let rate = disk.limits.read_rate.unwrap_or(0);
-                disk.sample.read_bytes += rate / 10;
-                disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, BUSY);
-                rate
-            });
-            assert!(expected.contains(&(rate / MB)), "{spare} MB/s: {rate}");
-        }
-    }
-
-    #[test]
-    fn the_reads_of_a_compaction_follow_its_throughput_and_the_latency_of_the_disk() {
-        for (ms, rate, floor, expected) in [
-            (1, 20, Some(5), Some(100_000.0)),
-            (1, 20, Some(40), Some(200_000.0)),
-            (20, 20, Some(30), Some(900_000.0)),
-            (1, 20, None, None),
-        ] {
-            let mut disk = Disk::default();
-            let mut demand = Demand { compaction_floor: floor.map(|it| it * MB), ..BUSY };
+    fn reads_follow_the_throughput_and_the_latency_of_the_disk() {
+        for (ms, rate, floor, expected) in
+            [(1, 20, 5, 100_000), (1, 20, 40, 200_000), (20, 20, 30, 900_000)]
+        {
+            let (mut disk, mut demand) = (Disk::default(), BUSY);
             for _ in 0..100 {
-                demand.compacted_bytes += rate * MB / 10;
+                demand.transferred_bytes += rate * MB / 10;
                 disk.step(ms, demand);
             }
-            assert_eq!(disk.latency.compaction_read_bytes(demand).map(f64::round), expected);
+            assert!(disk.latency.read_bytes(floor * MB).abs_diff(expected) <= 1, "{ms} ms");
         }
     }
 
     #[test]
-    fn compactions_get_most_of_the_spare_bandwidth_and_any_rate_if_they_are_cached() {
-        for (spare, expected) in [(Some(20), 16..20), (Some(1), 5..8), (None, 3_000..3_001)] {
+    fn background_work_gets_most_of_the_spare_bandwidth_and_any_rate_if_it_is_cached() {
+        for (spare, expected) in
+            [(Some(1_000), 800..1_000), (Some(20), 16..20), (Some(1), 5..8), (None, 3_000..3_001)]
+        {
             let (mut disk, mut demand) = (Disk::default(), BUSY);
             let rate = settled(|| {
-                let rate = (disk.latency.compaction_rate(demand).unwrap() as u64).min(3_000 * MB);
-                demand.compacted_bytes += rate / 10;
+                let rate = (disk.latency.shared_rate() as u64).clamp(5 * MB, 3_000 * MB);
+                demand.transferred_bytes += rate / 10;
                 if let Some(spare) = spare {
                     disk.step(if rate > spare * MB { 20 * rate / (spare * MB) } else { 1 }, demand);
                 } else {
@@ -379,9 +348,17 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_holds_back_write_back_that_is_behind_or_readers_of_an_idle_disk() {
+    fn an_unused_shared_rate_fades_to_its_minimum() {
         let mut disk = Disk::default();
-        disk.step(100, Demand { read_floor: None, is_behind: true, ..BUSY });
+        disk.latency.background.limit = 1e9;
+        (0..100).for_each(|_| disk.step(1, BUSY));
+        assert_eq!(disk.latency.shared_rate() as u64, 1 << 20);
+    }
+
+    #[test]
+    fn no_limit_holds_back_write_back_that_is_behind_or_the_threads_of_an_idle_disk() {
+        let mut disk = Disk::default();
+        disk.step(100, Demand { is_busy: false, is_behind: true, ..BUSY });
         assert_eq!(disk.limits, DiskLimits::default());
     }
 

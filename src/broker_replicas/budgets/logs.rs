@@ -6,11 +6,10 @@
 use std::sync::{Arc, OnceLock};
 
 use base::{Burst, Duration, Loan, Locked, SharedMemory, SharedRate};
-use commitlog::DiskPace;
-use io_api::Space;
+use io_api::{DiskAccount, DiskBudget, Space, WorkClass};
 
 use super::Resources;
-use super::checkpoint_turns::CheckpointTurns;
+use super::checkpoint_demands::CheckpointDemands;
 use super::disk_load::DiskLoad;
 use super::rounds::Rounds;
 
@@ -49,6 +48,7 @@ pub(crate) struct LogBudgets {
 #[derive(Debug)]
 pub(crate) struct DiskBudgets {
     pub(crate) load: Locked<DiskLoad>,
+    pub(crate) background: DiskBudget,
     pub(crate) dirty_bytes: SharedMemory,
     /// The first shard creates it.
     pub(crate) rounds: OnceLock<Arc<Locked<Rounds>>>,
@@ -60,10 +60,8 @@ pub(crate) struct DiskBudgets {
     pub(crate) removals: SharedMemory,
     /// The logs that begin a creation, a seal, a deletion or their removal.
     pub(crate) file_work: SharedRate,
-    /// The bytes that compactions read and write.
-    pub(crate) compaction: DiskPace,
-    /// The turns for segment checkpoints.
-    pub(crate) checkpoints: Locked<CheckpointTurns>,
+    /// The logs that are due for a segment checkpoint.
+    pub(crate) checkpoints: Locked<CheckpointDemands>,
 }
 
 impl LogBudgets {
@@ -75,6 +73,11 @@ impl LogBudgets {
 
     pub(crate) fn dirty_cap_bytes(&self) -> u64 {
         self.dirty_bytes_max.max(DIRTY_BYTES_MIN)
+    }
+
+    /// A handle to the budget for the background work of a log directory.
+    pub(crate) fn account(&self, directory: u16, class: WorkClass) -> DiskAccount {
+        self.disks[usize::from(directory)].background.account(class)
     }
 
     /// The slots for one kind of file work and the rate for all kinds, by log directory.
@@ -91,6 +94,7 @@ impl LogBudgets {
         let own_dirty_bytes = cap / shards / OWN_DIRTY_DIVISOR;
         let disk = |_| DiskBudgets {
             load: Locked::default(),
+            background: DiskBudget::default(),
             dirty_bytes: SharedMemory::new((cap - shards * own_dirty_bytes) as usize),
             rounds: OnceLock::new(),
             creations: SharedMemory::new(30),
@@ -99,7 +103,6 @@ impl LogBudgets {
             maintenance: SharedMemory::new(2),
             removals: SharedMemory::new(6),
             file_work: SharedRate::new(Burst::Saved(FILE_WORK_BURST)),
-            compaction: DiskPace::default(),
             checkpoints: Locked::default(),
         };
         Self {

@@ -1,24 +1,28 @@
 //! Decides when the work of each log directory may run, and how fast (decision 0075).
 //!
 //! A directory to which all shards append more than a trickle is *busy*, and lower priorities
-//! yield. They yield further if its latency shows that it is *saturated*. Drivers only measure and
-//! enforce.
+//! yield there. Drivers only measure and enforce. `docs/contributing/disk_scheduler.md` lists every
+//! mechanism.
 //!
 //! | Priority | Work | Rule |
 //! |---|---|---|
-//! | 1 | requested syncs, and the seals that they wait for | never delayed |
+//! | 1 | requested syncs | wait only for ext4's running transfers, or 5 ms for a journal's round |
 //! | 2 | appends of in-sync followers | wait at 5/4 of the cap on dirty bytes |
 //! | 3 | appends of producers | wait at the cap |
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
 //! | 6 | creations, recoveries | a few at a time; unawaited creations slow down for appends |
 //! | 7 | seals, deletions of segments and logs | as creations; seals are spread out while busy |
-//! | 8 | cold reads, compactions, uploads, removals | limited while busy, but outrun the appends |
-//! | 9 | the scrub | a fixed low rate; waits while the disk is overloaded, and while logs load |
+//! | 8 | each [`io_api::WorkClass`], such as compaction | is charged to the directory's budget |
+//!
+//! The driver times the disk's steps, and `budgets::disk_latency` turns their latency into the
+//! shared rate of that [`io_api::DiskBudget`]. `floors` gives the rate that each class has besides,
+//! and says when a class has no limit at all. [`Scheduler::limit_directory`] sets both.
 
+mod cold_reads;
 mod election_pause;
+mod floors;
 mod pacer;
-mod rates;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -26,24 +30,25 @@ mod write_back;
 
 use base::{Duration, Instant, Token};
 use commitlog::LogEffects;
-use io_api::{DiskSample, IoRates, IoSample, Tunable};
+use io_api::{ClassLimits, DiskLimits, DiskSample, IoRates, IoSample, Tunable};
 
 use self::election_pause::ElectionPause;
+use self::floors::Conditions;
+pub(super) use self::floors::{CHECKPOINT_BYTES, checkpoints_per_interval};
 pub(super) use self::pacer::FileWorkPacer;
 use self::pacer::Spread;
 pub(crate) use self::write_back::DirtyBudget;
 use crate::budgets::disk_latency::Demand;
-use crate::budgets::disk_load::DiskLoad;
 use crate::budgets::file_work_rate::WorkSample;
 use crate::setup::Setup;
 
 /// Logs of one log directory that a shard creates at a time, if the node has slots for them.
 const CREATIONS_MAX: Tunable = Tunable::new("log creations", 1, 16);
-/// The same for logs that it recovers. Each holds a read of up to 1 MiB.
+/// Logs that a shard recovers at a time. Each holds a read of up to 1 MiB.
 const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
-/// The same for logs that seal or delete a segment, unless that is urgent.
+/// Logs that seal or delete a segment at a time, unless that is urgent.
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
-/// The same for deleted logs whose files are removed.
+/// Deleted logs whose files are removed at a time.
 const REMOVALS_MAX: Tunable = Tunable::new("removed logs", 1, 4);
 const CREATION_SPREAD: Spread =
     Spread { min: Duration::ZERO, max: Duration::from_secs(8), group: 4 };
@@ -81,18 +86,9 @@ struct Directory {
     catch_up_bytes: u64,
     /// Whether it is busy. One that is short of space must not wait for its deletions.
     defers_work: bool,
-    is_saturated: bool,
     saturated_time: Duration,
     blocked_time: Duration,
     sample: DiskSample,
-}
-
-impl Directory {
-    /// Copies the state that all shards share, so that reading it needs no lock.
-    fn observe(&mut self, now: Instant, load: &mut DiskLoad) {
-        self.is_saturated = load.latency.is_saturated(now);
-        self.saturated_time = load.latency.saturated_time();
-    }
 }
 
 impl Scheduler {
@@ -109,7 +105,10 @@ impl Scheduler {
             election_pause: ElectionPause::of(setup),
             is_memory_short: false,
             directories: vec![Directory::default(); budgets.disks.len()],
-            rates: IoRates::default(),
+            rates: IoRates {
+                budgets: budgets.disks.iter().map(|it| it.background.clone()).collect(),
+                ..IoRates::default()
+            },
             sampled_at: Instant::ZERO,
         }
     }
@@ -123,65 +122,72 @@ impl Scheduler {
         has_space: impl Fn(u16) -> bool,
     ) -> &IoRates {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
-        let is_busy = |rate: &u64| *rate >= BUSY_RATE_MIN.get(setup.tuning).into();
-        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
-        self.rates.removals.clear();
         self.rates.disks.clear();
-        for (index, it) in (0..).zip(&mut self.directories) {
-            it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
-            it.blocked_time += elapsed * u32::from(self.write_back.blocked_logs(index) > 0);
-            let budgets = &setup.shared.logs.disks[usize::from(index)];
-            let is_behind = self.write_back.is_full(index)
-                || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
-            let work = WorkSample {
-                turn_delay: sample.turn_delay,
-                write_delay: it.sample.write_delay,
-                started: budgets.file_work.total(),
-            };
-            let compacted_bytes = budgets.compaction.rate().total();
-            let (file_work_rate, compaction_rate, read_bytes) = budgets.load.with(|load| {
-                it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
-                it.defers_work = is_busy(&it.write_rate) && has_space(index);
-                let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
-                // No reader has to outrun the copies for a replica that catches up.
-                let live_rate = it.write_rate.saturating_sub(catch_up_rate);
-                let demand = Demand {
-                    read_floor: is_busy(&it.write_rate)
-                        .then(|| rates::disk_read_floor(live_rate, floor)),
-                    compaction_floor: it
-                        .defers_work
-                        .then(|| rates::compaction_floor(it.write_rate, floor)),
-                    compacted_bytes,
-                    is_behind,
-                };
-                self.rates.disks.push(load.latency.on_sample(now, it.sample, demand));
-                it.observe(now, load);
-                let backlog = load.removal_backlog(it.sample.pending_removal_bytes);
-                let rate = it
-                    .defers_work
-                    .then(|| rates::removals(it.write_rate, backlog, it.is_saturated));
-                self.rates.removals.push(rate);
-                let logs_per_second = load.file_work.on_sample(now, work);
-                (
-                    is_busy(&live_rate).then_some(logs_per_second),
-                    load.latency.compaction_rate(demand),
-                    load.latency.compaction_read_bytes(demand),
-                )
-            });
-            budgets.file_work.set_rate(now, file_work_rate);
-            budgets.compaction.set(now, compaction_rate, read_bytes);
+        for index in 0..self.directories.len() as u16 {
+            let limits = self.limit_directory(setup, now, sample, (index, has_space(index)));
+            self.rates.disks.push(limits);
+            if self.write_back.blocked_logs(index) > 0 {
+                self.directories[usize::from(index)].blocked_time += elapsed;
+            }
         }
-        // Cold reads and uploads compete for the cores, which serve all directories.
-        let busy = Some(self.directories.iter().map(|it| it.write_rate).sum()).filter(is_busy);
-        self.rates.cold_reads = busy.zip(sample.cold_reads).and_then(|(write_rate, reads)| {
-            rates::cold_reads(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
+        // Cold reads compete for the cores, which serve all directories.
+        let write_rate = self.directories.iter().map(|it| it.write_rate).sum();
+        let floor = setup.config.simple.corelane_cold_read_min_rate.unsigned_abs();
+        let reads = sample.cold_reads.filter(|_| is_busy(setup, write_rate));
+        self.rates.cold_reads = reads.and_then(|reads| {
+            cold_reads::next_limit(write_rate, self.rates.cold_reads, (reads, elapsed), floor)
         });
-        // A directory that is short of space may need its uploads before it can delete segments.
-        let yields = self.directories.iter().any(|it| it.is_saturated && it.defers_work)
-            && (0..self.directories.len() as u16).all(has_space);
-        self.rates.uploads = busy.and_then(|it| rates::uploads(it, sample.oldest_upload, yields));
         self.check_memory(setup, sample);
         &self.rates
+    }
+
+    /// Adds the shard's sample to the load of a directory, and sets the rates that all shards
+    /// share there. Returns the limits for the driver.
+    fn limit_directory(
+        &mut self,
+        setup: &Setup,
+        now: Instant,
+        sample: &IoSample,
+        (index, has_space): (u16, bool),
+    ) -> DiskLimits {
+        let it = &mut self.directories[usize::from(index)];
+        let budgets = &setup.shared.logs.disks[usize::from(index)];
+        it.sample = sample.disks.get(usize::from(index)).copied().unwrap_or_default();
+        let is_behind = self.write_back.is_full(index)
+            || budgets.dirty_bytes.available() < budgets.dirty_bytes.limit() / BEHIND_DIVISOR;
+        let work = WorkSample {
+            turn_delay: sample.turn_delay,
+            write_delay: it.sample.write_delay,
+            started: budgets.file_work.total(),
+        };
+        budgets.load.with(|load| {
+            it.write_rate = load.appends.add(now, self.write_back.take_appended_bytes(index));
+            let catch_up_rate = load.catch_up.add(now, std::mem::take(&mut it.catch_up_bytes));
+            let live_rate = it.write_rate.saturating_sub(catch_up_rate);
+            let demand = Demand {
+                is_busy: is_busy(setup, it.write_rate),
+                transferred_bytes: budgets.background.transferred_bytes(),
+                is_behind,
+            };
+            let limits = load.latency.on_sample(now, it.sample, demand);
+            it.defers_work = demand.is_busy && has_space;
+            it.saturated_time = load.latency.saturated_time();
+            let conditions = Conditions {
+                write_rate: it.write_rate,
+                live_rate,
+                removal_backlog: load.removal_backlog(it.sample.pending_removal_bytes),
+                is_busy: demand.is_busy,
+                is_saturated: load.latency.is_saturated(now),
+                has_space,
+            };
+            budgets.background.set(now, load.latency.shared_rate(), |class| {
+                let floor = floors::floor(class, conditions, &setup.config)?;
+                Some(ClassLimits { floor, read_bytes: load.latency.read_bytes(floor) })
+            });
+            let logs_per_second = load.file_work.on_sample(now, work);
+            budgets.file_work.set_rate(now, is_busy(setup, live_rate).then_some(logs_per_second));
+            limits
+        })
     }
 
     /// Only some samples have the memory, so the shards share the latest.
@@ -192,12 +198,6 @@ impl Scheduler {
         });
         self.is_memory_short =
             memory.is_some_and(|it| it.usable_bytes < it.total_bytes / FREE_MEMORY_DIVISOR);
-    }
-
-    /// Whether the directory's disk has a lasting queue. Under a steady overload this stays true,
-    /// so work that must finish should slow down instead of stopping.
-    pub(super) fn is_saturated(&self, directory: u16) -> bool {
-        self.directories.get(usize::from(directory)).is_some_and(|it| it.is_saturated)
     }
 
     pub(super) fn sample(&self, directory: u16) -> DiskSample {
@@ -219,7 +219,7 @@ impl Scheduler {
         self.maintenance.pop_spaced(now, MAINTENANCE_SPREAD, is_busy, wake_at).map(|(log, ())| log)
     }
 
-    /// The same for a deleted log whose files may be removed.
+    /// The next deleted log whose files may be removed.
     pub(super) fn next_removed(
         &mut self,
         now: Instant,
@@ -229,7 +229,7 @@ impl Scheduler {
         self.removals.pop_spaced(now, REMOVAL_SPREAD, is_busy, wake_at)
     }
 
-    /// The same for a log that may be created or recovered, with its first effects.
+    /// The next log that may be created or recovered, with its first effects.
     pub(super) fn next_opened(
         &mut self,
         now: Instant,
@@ -244,4 +244,9 @@ impl Scheduler {
     pub(super) fn count_catch_up(&mut self, directory: u16, bytes: usize) {
         self.directories[usize::from(directory)].catch_up_bytes += bytes as u64;
     }
+}
+
+/// Whether appends at this many bytes per second come from producers that need protection.
+fn is_busy(setup: &Setup, write_rate: u64) -> bool {
+    write_rate >= BUSY_RATE_MIN.get(setup.tuning).into()
 }

@@ -1,5 +1,5 @@
 use base::{Offset, Uuid};
-use io_api::{ColdReads, Space};
+use io_api::{ColdReads, Space, WorkClass};
 
 use super::*;
 use crate::fixture::Fixture;
@@ -63,7 +63,8 @@ fn only_a_busy_directory_with_space_defers_seals_and_removals() {
     ] {
         node.has_space = has_space;
         let rates = node.run(tenths, write_rate);
-        assert_eq!([0, 1].map(|it| rates.removals[it].is_some()), [defers, false]);
+        let is_limited = |it: usize| rates.budgets[it].floor(WorkClass::Removals).is_some();
+        assert_eq!([0, 1].map(is_limited), [defers, false]);
         node.other.maintenance.retain_running(|_| false);
         node.other.maintenance.push(0, LOG, ());
         assert_eq!(node.other.next_maintained(node.now, drop).is_none(), defers);
@@ -75,37 +76,52 @@ fn removals_end_within_thirty_seconds_and_outrun_the_appends() {
     let mut node = Node::new("");
     for (pending, expected) in [(0, 20), (3_000, 100), (5, 100), (6_000, 200), (0, 20), (30, 20)] {
         node.sample.disks[0].pending_removal_bytes = pending * MB;
-        assert_eq!(node.run(10, 10 * MB).removals[0], Some(expected * MB), "{pending}");
+        let floor = node.run(10, 10 * MB).budgets[0].floor(WorkClass::Removals);
+        assert_eq!(floor, Some(expected * MB), "{pending}");
     }
 }
 
 #[test]
-fn uploads_are_limited_unless_the_node_is_idle_or_has_a_backlog() {
-    let limit = Some((32 << 20) + 2 * MB);
-    for (write_rate, age, expected) in
-        [(MB, None, limit), (MB, Some(60), limit), (MB, Some(61), None), (0, Some(1), None)]
+fn checkpoints_follow_the_write_rate_and_a_saturated_disk_gets_a_quarter() {
+    for (write_rate, is_stalled, per_second) in
+        [(0, false, 4), (MB, false, 4), (800 << 20, false, 100), (MB, true, 1)]
     {
         let mut node = Node::new("");
-        node.sample.oldest_upload = age.map(Duration::from_secs);
-        assert_eq!(node.run(10, write_rate).uploads, expected);
+        node.sample.disks[0].started_steps = is_stalled.into();
+        let floor = node.run(30, write_rate).budgets[0].floor(WorkClass::Checkpoints);
+        assert_eq!(floor, Some(per_second * CHECKPOINT_BYTES as u64), "{write_rate}");
+    }
+}
+
+#[test]
+fn uploads_outrun_the_producers_and_have_no_limit_without_them() {
+    for (write_rate, expected) in [(100 * MB, Some(100 * MB + (4 << 20))), (0, None)] {
+        let rates = Node::new("").run(10, write_rate);
+        assert_eq!(rates.budgets[0].floor(WorkClass::Uploads), expected);
     }
 }
 
 #[test]
 fn a_saturated_disk_slows_removals_uploads_and_readers_unless_it_lacks_space() {
     let mut node = Node::new("");
-    node.sample.oldest_upload = Some(Duration::from_secs(61));
     node.sample.disks[0].pending_removal_bytes = 6_000 * MB;
     node.sample.disks[0].started_steps = 1;
     let rates = node.run(10, 8 * MB);
-    assert_eq!([0, 1].map(|it| node.other.is_saturated(it)), [true, false]);
-    assert_eq!([rates.removals[0], rates.uploads], [50 * MB, (8 << 20) + 16 * MB].map(Some));
-    assert_eq!([0, 1].map(|it| rates.disks[it].read_rate), [Some(10 * MB), None]);
+    let floors = || [WorkClass::Removals, WorkClass::Uploads].map(|it| rates.budgets[0].floor(it));
+    let is_saturated = |it: usize| {
+        node.setup.shared.logs.disks[it].load.with(|load| load.latency.is_saturated(node.now))
+    };
+    assert_eq!([0, 1].map(is_saturated), [true, false]);
+    assert_eq!(floors(), [50 * MB, (4 << 20) + 8 * MB].map(Some));
+    assert_eq!(
+        [0, 1].map(|it| rates.budgets[it].floor(WorkClass::Readahead)),
+        [Some(10 * MB), None]
+    );
     assert_eq!([0, 1].map(|it| rates.disks[it].metadata_slice.is_some()), [true, false]);
     assert_eq!(node.other.report(&node.setup)[0].saturated_micros, 200_000);
     node.has_space = false;
-    let rates = node.run(1, 8 * MB);
-    assert_eq!([rates.removals[0], rates.uploads], [None; 2]);
+    node.run(1, 8 * MB);
+    assert_eq!(floors(), [None; 2]);
 }
 
 #[test]
@@ -114,7 +130,7 @@ fn readers_of_a_slow_disk_outrun_the_producers_but_not_the_replicas_that_catch_u
     let mut floor = |catch_up_rate: u64| {
         let rates = [(); 30].map(|()| {
             node.writer.count_catch_up(0, catch_up_rate as usize / 10);
-            node.run(1, 40 * MB).disks[0].read_rate
+            node.run(1, 40 * MB).budgets[0].floor(WorkClass::Readahead)
         });
         rates[29]
     };
@@ -125,12 +141,20 @@ fn readers_of_a_slow_disk_outrun_the_producers_but_not_the_replicas_that_catch_u
 fn compactions_are_limited_only_in_a_busy_directory_that_has_space() {
     let mut node = Node::new("");
     for (write_rate, has_space, expected) in
-        [(10 * MB, true, Some(30e6)), (10 * MB, false, None), (0, true, None)]
+        [(10 * MB, true, Some(30 * MB)), (10 * MB, false, None), (0, true, None)]
     {
         node.has_space = has_space;
-        node.run(30, write_rate);
-        let rate = node.setup.shared.logs.disks[0].compaction.rate();
-        assert_eq!(rate.with_meter(|it| it.rate()), expected);
+        assert_eq!(node.run(30, write_rate).budgets[0].floor(WorkClass::Compaction), expected);
+    }
+}
+
+#[test]
+fn every_class_keeps_a_floor_with_the_lowest_settings_and_only_catch_up_writes() {
+    let mut node = Node::new("corelane.cold.read.min.rate=1");
+    for _ in 0..30 {
+        node.writer.count_catch_up(0, MB as usize / 10);
+        let budget = &node.run(1, MB).budgets[0];
+        assert!(WorkClass::ALL.into_iter().all(|class| budget.floor(class) > Some(0)));
     }
 }
 
