@@ -24,7 +24,7 @@ pub struct IoSample {
 pub struct DiskSample {
     /// Completed syncs of files and directories, and their total time.
     pub syncs: (u64, Duration),
-    /// The same for write-backs.
+    /// Completed write-backs, and their total time.
     pub write_backs: (u64, Duration),
     /// The total time of the writes on disk threads that have taken milliseconds, as they do while
     /// they wait for the file system's journal. An inline write delays its turn instead.

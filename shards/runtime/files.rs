@@ -47,7 +47,7 @@ const WARM_FOR: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// An inline write is slow after this fraction of [`Settings::slow_disk`].
 const SLOW_WRITE_DIVISOR: u32 = 25;
-/// The same while other threads compete for the CPU.
+/// While other threads compete for the CPU, an inline write is slow only after this fraction.
 const PREEMPTED_WRITE_DIVISOR: u32 = 5;
 /// A disk that has completed nothing for this long is logged, at most this often.
 const STALL_WARNING: Duration = Duration::from_secs(10);

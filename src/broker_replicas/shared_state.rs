@@ -31,7 +31,7 @@ const REBALANCE_BYTES_MIN: usize = 256 << 20;
 /// Fetches that wait for records may have this fraction of the machine's memory. So may requests
 /// that wait for other members.
 const WAITING_DIVISOR: usize = 8;
-/// The same for the received parts of stalled requests.
+/// The received parts of stalled requests may have this fraction of the machine's memory.
 const STALLED_DIVISOR: usize = 16;
 
 /// Created once per node.

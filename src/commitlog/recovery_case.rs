@@ -50,7 +50,7 @@ cases! {
     Torn = "torn",
     /// An invalid or out-of-order batch.
     Corrupt = "corrupt",
-    /// The same in a durable segment of a replicated log, which is kept for its repair.
+    /// A corrupt batch in a durable segment of a replicated log, which is kept for its repair.
     CorruptSealed = "corrupt-sealed",
     /// Batches that are missing between two segments.
     BatchesMissing = "batches-missing",

@@ -186,7 +186,7 @@ impl BatchHeader {
         }
     }
 
-    /// The same header without the transactional flag. Its CRC is no longer valid.
+    /// This header without the transactional flag. Its CRC is no longer valid.
     pub fn outside_transaction(&self) -> Self {
         Self { attributes: self.attributes & !TRANSACTIONAL_BIT, ..*self }
     }

@@ -68,7 +68,7 @@ pub(crate) struct Usage {
     pub(crate) logs: LogCounts,
     /// The position of the oldest entry that must not be overwritten.
     pub(crate) oldest: Option<u64>,
-    /// The same among the logs that are not being synced yet.
+    /// The position of the oldest entry among the logs that are not being synced yet.
     pub(crate) next_to_release: Option<u64>,
 }
 

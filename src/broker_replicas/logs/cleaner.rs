@@ -28,7 +28,7 @@ use crate::setup::Setup;
 /// Concurrent compactions in the main lanes of a node, unless `log.cleaner.threads` is higher.
 /// Beside its offset map, each holds a read, a write and the indexes of one segment.
 const COMPACTIONS_MAX: usize = 16;
-/// The same in its express lanes. Each has the smallest map of a main lane.
+/// Concurrent compactions in the express lanes of a node. Each has the smallest map of a main lane.
 const EXPRESS_COMPACTIONS_MAX: usize = 4;
 /// The largest small log, whose compaction takes a few seconds.
 const SMALL_BYTES_MAX: u64 = 256 << 20;

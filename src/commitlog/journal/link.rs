@@ -26,7 +26,7 @@ pub(crate) struct JournalLink {
     copy_from: u32,
     /// The journal position of the oldest entry whose bytes are not synced in the segment.
     oldest_entry: Option<u64>,
-    /// The same, once the sync in flight has ended.
+    /// What `oldest_entry` becomes once the sync in flight has ended.
     next_oldest_entry: Option<u64>,
 }
 

@@ -24,8 +24,8 @@ use crate::segment::SegmentFiles;
 pub(super) struct Walk {
     pub(super) files: SegmentFiles,
     pub(super) log: FileRef,
-    /// The same file, if its batches are validated. The page cache can hold the pages of a failed
-    /// sync, which the next checkpoint would declare durable.
+    /// The log file without the page cache, if its batches are validated. The cache can hold the
+    /// pages of a failed sync, which the next checkpoint would declare durable.
     pub(super) uncached: Option<FileRef>,
     /// Set if the last valid batch follows a gap.
     jump: Option<Jump>,

@@ -87,7 +87,7 @@ impl Backlog {
         self.first(|token, _, _| is_free(token))
     }
 
-    /// The same among the coordinators' logs, or else among the small ones.
+    /// Like [`Self::next`], among the coordinators' logs or else among the small ones.
     pub(super) fn next_express(
         &self,
         is_small: impl Fn(&Cleanable) -> bool,
