@@ -337,21 +337,27 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
 }
 
 #[test]
-fn an_unknown_topic_delays_only_a_response_without_records() {
+fn an_error_delays_only_a_response_that_gives_the_consumer_no_progress() {
     let mut world = World::new(12, 2, FaultPlan::fault_free());
     world.create_topic("t", 1);
     append(&mut world, "t", 0, &["a"]);
-    for (offset, is_delayed) in [(0, false), (1, true)] {
-        let mut request = client::fetch_all("", &[(0, offset)], 0);
-        request.topics.push(request.topics[0].clone());
-        request.topics[0].topic_id = world.image().topic_id("t").expect("the topic exists");
-        request.topics[1].topic_id = base::Uuid([7; 16]);
-        let start = world.now();
-        let response = world.round_trip(16, &request);
-        let errors =
-            Vec::from_iter(response.responses.iter().map(|it| it.partitions[0].error_code));
-        assert!(errors.contains(&ErrorCode::UNKNOWN_TOPIC_ID), "{errors:?}");
-        assert_eq!(world.now() >= start + base::Duration::from_millis(25), is_delayed);
+    let known = world.image().topic_id("t").expect("the topic exists");
+    for (topic_id, error) in [
+        (base::Uuid([7; 16]), ErrorCode::UNKNOWN_TOPIC_ID),
+        (known, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+    ] {
+        // The healthy partition has a record, is at its end, or is out of range.
+        for (offset, is_delayed) in [(0, false), (1, true), (9, false)] {
+            let mut request = client::fetch_all("", &[(0, offset)], 0);
+            request.topics.extend(client::fetch_all("", &[(1, 0)], 0).topics);
+            (request.topics[0].topic_id, request.topics[1].topic_id) = (known, topic_id);
+            let start = world.now();
+            let response = world.round_trip(16, &request);
+            let mut rows = response.responses.iter().flat_map(|it| &it.partitions);
+            assert!(rows.any(|it| it.error_code == error), "{response:?}");
+            let is_late = world.now() >= start + base::Duration::from_millis(25);
+            assert_eq!(is_late, is_delayed, "{error:?} beside offset {offset}");
+        }
     }
 }
 

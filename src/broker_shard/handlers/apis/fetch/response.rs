@@ -17,7 +17,7 @@ use crate::handlers::stages::stage_after;
 use crate::handlers::{dismissal, leader_hints};
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
-/// How late a consumer gets the errors for which [`is_delayed`] holds.
+/// The longest [`error_delay`].
 const ERROR_DELAY: Duration = Duration::from_millis(25);
 
 /// A response without partitions, and with room to borrow this many.
@@ -65,13 +65,13 @@ pub(super) fn send<T: Borrow<Fetched>>(
             count(exchange, topic, traffic);
         }
     }
-    let is_delayed = failures > 0 && !is_replica && is_delayed(results);
-    if failures > 0 && !is_delayed && results.is_direct(exchange.request().version) {
+    let delay = if failures > 0 && !is_replica { error_delay(exchange, results) } else { None };
+    if failures > 0 && delay.is_none() && results.is_direct(exchange.request().version) {
         let codes = results.partitions.iter().map(|(_, it)| it.borrow().error);
         exchange.count_error_codes(&Vec::from_iter(codes.filter(|it| it.is_error())));
     }
     let successes = 1 + results.partitions.len() - failures;
-    if !is_delayed
+    if delay.is_none()
         && exchange.try_respond(successes, |header, it, parts| results.encode(header, it, parts))
     {
         return;
@@ -84,25 +84,29 @@ pub(super) fn send<T: Borrow<Fetched>>(
     let respond = move |exchange: &mut Exchange<'_>| {
         exchange.respond_with_gaps::<FetchRequest>(&response, gaps)
     };
-    if is_delayed {
-        stage_after(exchange, ERROR_DELAY, respond);
-    } else {
-        respond(exchange);
+    match delay {
+        Some(delay) => stage_after(exchange, delay, respond),
+        None => respond(exchange),
     }
 }
 
-/// Whether a quick response would harm the consumer.
+/// For how long a consumer's response with errors is held back, because a quick one would harm it.
 #[cold]
-fn is_delayed<T: Borrow<Fetched>>(results: &FetchResults<T>) -> bool {
-    let has_records = has_records(results);
-    results.partitions.iter().any(|(_, it)| match it.borrow().error {
-        // The other brokers must learn of the new leader epoch first. franz-go asks one of them for
-        // metadata at once, and after an outdated answer not for 5 s.
-        ErrorCode::FENCED_LEADER_EPOCH => true,
-        // franz-go reports these to the application, and fetches again without a pause.
-        ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::TOPIC_AUTHORIZATION_FAILED => !has_records,
-        _ => false,
-    })
+fn error_delay<T: Borrow<Fetched>>(
+    exchange: &Exchange<'_>,
+    results: &FetchResults<T>,
+) -> Option<Duration> {
+    let errors = || results.partitions.iter().map(|(_, it)| it.borrow().error);
+    // The other brokers must learn of the new leader epoch first. franz-go asks one of them for
+    // metadata at once, and after an outdated answer not for 5 s.
+    if errors().any(|it| it == ErrorCode::FENCED_LEADER_EPOCH) {
+        return Some(ERROR_DELAY);
+    }
+    // After any error but this one, Java and franz-go can repeat the same fetch without a pause.
+    let makes_progress =
+        has_records(results) || errors().any(|it| it == ErrorCode::OFFSET_OUT_OF_RANGE);
+    let waited = exchange.cx.now.mono.since(exchange.request().received_at);
+    ERROR_DELAY.checked_sub(waited).filter(|_| !makes_progress)
 }
 
 fn has_records<T: Borrow<Fetched>>(results: &FetchResults<T>) -> bool {
