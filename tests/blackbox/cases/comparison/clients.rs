@@ -22,6 +22,8 @@ const RATE_PERIOD_MS: u64 = 3_000;
 const PARTITION_INTERVAL_MS: u64 = 30;
 /// What a consumer reads in the 5 s between two commits.
 const UNCOMMITTED_RECORDS_MAX: u64 = 500;
+/// The unanswered records at which a librdkafka producer pauses.
+const BACKLOG_RECORDS_MAX: u64 = 200;
 /// Broker 2 is in this rack.
 const RACK: &str = "client.rack=rack-2";
 
@@ -102,7 +104,25 @@ impl Kind {
         // A client that refreshes its metadata during a deletion fails until the next time.
         let unaware_ms = if scene.has(scene::Kind::Delete) { self.blind_ms } else { 0 };
         let errors = margin.errors + unaware_ms / PARTITION_INTERVAL_MS;
-        Harm::limit(kafka, Harm { reread, errors, ..margin })
+        let reordered =
+            if self.reorders_backlog() { BACKLOG_RECORDS_MAX } else { margin.reordered };
+        Harm::limit(kafka, Harm { reordered, reread, errors, ..margin })
+    }
+
+    /// Whether new records overtake a backlog that a change of leader has refused. That depends on
+    /// timing, and happens on Kafka in a third of all runs, so only the sum of all scenes counts.
+    fn reorders_backlog(&self) -> bool {
+        self.name == "librdkafka"
+    }
+
+    /// Describes an excess in that sum, given Corelane's and Kafka's figures of each scene.
+    pub(super) fn judge_order(&self, runs: impl Iterator<Item = [Harm; 2]>) -> Vec<String> {
+        let mut sums = [Harm::default(); 2];
+        for run in runs.filter(|_| self.reorders_backlog()) {
+            sums.iter_mut().zip(run).for_each(|(sum, it)| sum.reordered += it.reordered);
+        }
+        let excesses = sums[0].excesses(Harm::limit(&sums[1..], self.margin(0)));
+        excesses.into_iter().map(|it| format!("all scenes: {}: {it}", self.name)).collect()
     }
 
     /// The differences that the timing of an event can cause on either server.
@@ -270,4 +290,22 @@ fn client_id(kind: Kind, role: &str) -> String {
 
 fn log(logs: &Path, kind: Kind, role: &str) -> PathBuf {
     logs.join(format!("{}-{role}.log", kind.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reordered_backlogs_of_all_scenes_may_not_exceed_those_on_kafka() {
+        let judge = |runs: &[[u64; 2]]| {
+            let harm = |reordered| Harm { reordered, ..Harm::default() };
+            KINDS[1].judge_order(runs.iter().map(|it| it.map(harm)))
+        };
+        assert_eq!(judge(&[[16, 0], [0, 40]]), [""; 0]);
+        assert_eq!(
+            judge(&[[35, 0], [30, 40]]),
+            ["all scenes: librdkafka: reordered=65 exceeds 64"]
+        );
+    }
 }

@@ -50,11 +50,18 @@ pub(crate) fn compare_with_kafka(seeds: Range<u64>, log: fn(&str)) {
     // A demotion outlasts its scene, so each scene gets a new cluster, which starts at once.
     let run = |(_, scene): &(_, Scene)| play(&mut Stage::start(target()), scene, &KINDS, log);
     let results = Vec::from_iter(scenes.iter().map(run));
-    for ((origin, scene), harms) in scenes.iter().zip(results) {
-        for finding in kafka.judge(scene, &harms, log) {
+    for ((origin, scene), harms) in scenes.iter().zip(&results) {
+        for finding in kafka.judge(scene, harms, log) {
             findings.push(format!("{origin}, {finding}"));
             log(&format!("worse: {origin}, {finding}"));
         }
+    }
+    let references = kafka.references();
+    for (index, kind) in KINDS.iter().enumerate() {
+        let runs = scenes.iter().zip(&results).filter_map(|((_, scene), harms)| {
+            Some([harms[index], *references.of(scene, kind.name).first()?])
+        });
+        findings.extend(kind.judge_order(runs));
     }
     // Otherwise a failure prints the logs of its nodes.
     drop(kafka);
@@ -88,13 +95,17 @@ impl Kafka {
         Kafka { stage: None, file: workspace_root().join(file) }
     }
 
+    fn references(&self) -> References {
+        References::parse(&fs::read_to_string(&self.file).unwrap_or_default())
+    }
+
     /// Plays the scene if it has no results, and again while Corelane seems worse, because one run
     /// does not show Kafka's spread.
     fn judge(&mut self, scene: &Scene, harms: &[Harm], log: fn(&str)) -> Vec<String> {
         let parse = |text: String| text.parse().expect("CORELANE_KAFKA_RUNS is a number");
         let runs_max = env::var("CORELANE_KAFKA_RUNS").map_or(KAFKA_RUNS_MAX, parse);
         loop {
-            let references = References::parse(&fs::read_to_string(&self.file).unwrap_or_default());
+            let references = self.references();
             let runs = references.of(scene, KINDS[0].name).len();
             let limit = |kind: &Kind| kind.limit(scene, references.of(scene, kind.name));
             let findings = (runs > 0).then(|| judge(scene, harms, limit));
