@@ -84,6 +84,7 @@ pub use names::{
     DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,
     parse_directory_name, parse_segment_file, stray_directory_name,
 };
+pub use procedure::{Files, Procedure};
 pub use producers::{
     BadSnapshot, EarlierBatch, ExpiryProgress, IDLE_PRODUCER_BYTES, ProducerError, ProducerState,
     RETRY_WINDOW_MS, SNAPSHOT_HEADER_BYTES, count_snapshot, format_snapshot, parse_snapshot,

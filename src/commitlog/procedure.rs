@@ -23,7 +23,7 @@ use crate::atomic_file::AtomicFile;
 pub(crate) type Group = Vec<FileEffect<()>>;
 
 /// The owner's side of a running function that returns `R`. Its effects carry tokens of type `T`.
-pub(crate) struct Procedure<T, R> {
+pub struct Procedure<T, R> {
     future: Pin<Box<dyn Future<Output = R> + Send>>,
     files: Files,
     /// Makes the token for the tag of an effect.
@@ -32,7 +32,7 @@ pub(crate) struct Procedure<T, R> {
 
 /// The function's side. A method that returns an error leaves no effect in flight.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Files(Arc<Locked<Exchange>>);
+pub struct Files(Arc<Locked<Exchange>>);
 
 /// The two sides never run at once. The lock only lets a log move to another shard.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ struct Exchange {
 
 impl<T, R> Procedure<T, R> {
     /// Runs `body` up to its first effects. It must have some.
-    pub(crate) fn start<F: Future<Output = R> + Send + 'static>(
+    pub fn start<F: Future<Output = R> + Send + 'static>(
         token: fn(usize) -> T,
         body: impl FnOnce(Files) -> F,
         out: &mut Vec<FileEffect<T>>,
@@ -59,7 +59,7 @@ impl<T, R> Procedure<T, R> {
     }
 
     /// Takes the outcome of the effect with this tag. Returns the result once there is one.
-    pub(crate) fn on_file(
+    pub fn on_file(
         &mut self,
         tag: usize,
         outcome: FileOutcome,
@@ -70,7 +70,7 @@ impl<T, R> Procedure<T, R> {
     }
 
     /// Continues a function that [is paused](Self::is_paused). It must go on with an effect.
-    pub(crate) fn resume(&mut self, out: &mut Vec<FileEffect<T>>) {
+    pub fn resume(&mut self, out: &mut Vec<FileEffect<T>>) {
         assert!(self.poll(out).is_none(), "a procedure ends only after an outcome");
     }
 
@@ -80,7 +80,7 @@ impl<T, R> Procedure<T, R> {
     }
 
     /// Whether it is paused in [`Files::wait_for_space`].
-    pub(crate) fn waits_for_space(&self) -> bool {
+    pub fn waits_for_space(&self) -> bool {
         self.is_paused() && self.error().is_some()
     }
 
@@ -114,13 +114,14 @@ impl<T, R> fmt::Debug for Procedure<T, R> {
 
 /// Waiting for effects.
 impl Files {
-    pub(crate) async fn one(&self, effect: FileEffect<()>) -> FileOutcome {
+    /// Issues an effect and waits for it.
+    pub async fn one(&self, effect: FileEffect<()>) -> FileOutcome {
         self.start(0, effect);
         self.next().await.expect("an effect is in flight").1
     }
 
     /// Issues the effects together, and passes their outcomes to `take` until that fails.
-    pub(crate) async fn all(
+    pub async fn all(
         &self,
         group: Group,
         mut take: impl FnMut(FileOutcome) -> IoResult<()>,
@@ -193,7 +194,7 @@ impl Files {
     }
 
     /// Pauses if `cause` is a full disk, until the owner wants a retry. Returns any other error.
-    pub(crate) async fn wait_for_space(&self, cause: IoError) -> IoResult<()> {
+    pub async fn wait_for_space(&self, cause: IoError) -> IoResult<()> {
         if cause.kind != IoErrorKind::NoSpace {
             return Err(cause);
         }
@@ -212,7 +213,7 @@ impl Files {
 
     /// From now on, a read that ends before the size in this listing is an I/O error. It would
     /// otherwise look like a torn or damaged file.
-    pub(crate) fn expect_sizes(&self, sizes: ListedSizes) {
+    pub fn expect_sizes(&self, sizes: ListedSizes) {
         self.0.with(|it| it.sizes = sizes);
     }
 
@@ -223,11 +224,13 @@ impl Files {
 
 /// The common effects. [`FileEffect`] describes them.
 impl Files {
-    pub(crate) async fn list(&self, directory: &Path) -> IoResult<Vec<DirectoryEntry>> {
+    /// Lists a directory.
+    pub async fn list(&self, directory: &Path) -> IoResult<Vec<DirectoryEntry>> {
         self.one(FileEffect::List { token: (), directory: directory.into() }).await.listed()
     }
 
-    pub(crate) async fn read(&self, file: &FileRef, position: u64, length: u32) -> IoResult<Bytes> {
+    /// Reads up to `length` bytes.
+    pub async fn read(&self, file: &FileRef, position: u64, length: u32) -> IoResult<Bytes> {
         self.one(FileEffect::Read { token: (), file: file.clone(), position, length }).await.read()
     }
 
@@ -244,12 +247,20 @@ impl Files {
         self.one(FileEffect::Sync { token: (), file: file.clone() }).await.done()
     }
 
-    pub(crate) async fn sync_directory(&self, directory: &Path) -> IoResult<()> {
+    /// Makes the names in a directory durable.
+    pub async fn sync_directory(&self, directory: &Path) -> IoResult<()> {
         self.one(directory_sync(directory)).await.done()
     }
 
+    /// Syncs a file, and then gives it its final name.
+    pub async fn sync_and_rename(&self, file: &FileRef, to: PathBuf) -> IoResult<()> {
+        self.sync(file).await?;
+        let (from, files) = (file.path().to_path_buf(), vec![file.clone()]);
+        self.one(FileEffect::Rename { token: (), from, to, files }).await.done()
+    }
+
     /// Replaces a small file durably, so that a crash leaves either the old or the new content.
-    pub(crate) async fn replace(&self, path: PathBuf, content: impl Into<Bytes>) -> IoResult<()> {
+    pub async fn replace(&self, path: PathBuf, content: impl Into<Bytes>) -> IoResult<()> {
         let mut group = Group::new();
         let mut file = AtomicFile::replace(path, content, (), &mut group);
         self.drive(group, |result, out| file.on_done(result, (), out)).await

@@ -1,7 +1,7 @@
 //! Restores raft's state and the metadata image at startup.
 //!
-//! 1. List the directory.
-//! 2. Read `quorum-state` and the latest snapshot, and open the log, concurrently.
+//! 1. Read `quorum-state` and the latest snapshot.
+//! 2. Open the log.
 //! 3. Replay the log from the end of the snapshot.
 //!
 //! Errors are messages for the operator, and stop the node.
@@ -20,7 +20,7 @@ use shard_messages::Message;
 
 use super::replay::{self, InvalidMetadata};
 use super::snapshots::Snapshots;
-use super::store::{COMMITTED_FILE, CONFLICT_FILE, ELECTION_FILE, Store, StoreEvent};
+use super::store::{ELECTION_FILE, Found, Store, StoreEvent};
 use crate::params::{QuorumParams, allows_tiering};
 
 /// The segment that makes a snapshot unnecessary.
@@ -33,11 +33,7 @@ pub(crate) struct Loader {
     allows_tiering: bool,
     log_dir: PathBuf,
     directory_id: Uuid,
-    /// Operations of steps 1 and 2 that have not completed.
-    outstanding: usize,
     election: Option<ElectionState>,
-    /// The latest snapshot and its size.
-    snapshot: Option<(SnapshotId, u64)>,
     bootstrap_records: Vec<VersionedRecord>,
 }
 
@@ -49,9 +45,7 @@ impl Loader {
             allows_tiering: allows_tiering(&params.config),
             log_dir: params.directory.clone(),
             directory_id: params.directory_id,
-            outstanding: 1,
             election: None,
-            snapshot: None,
             bootstrap_records: Vec::new(),
         }
     }
@@ -66,30 +60,14 @@ impl Loader {
         timeline: &mut Timeline,
         effects: &mut Effects<Message>,
     ) -> Result<bool, String> {
-        let unreadable = |name: &str, error: &dyn Display| {
-            format!("{} cannot be read: {error}", store.directory().join(name).display())
-        };
         match event {
-            StoreEvent::Listed(files) => {
-                if let Some((_, size)) = files.iter().find(|(name, _)| name == CONFLICT_FILE) {
-                    store.repeat_conflict(*size, effects);
-                    return Ok(false);
-                }
-                self.snapshot = snapshots.on_listed(&files, store, effects);
-                self.open_files(&files, store, effects)?;
+            StoreEvent::Found(found) => {
+                snapshots.on_listed(&found.files, store, effects);
+                self.restore(&found, raft, store, snapshots, timeline)?;
+                // A broker fetches lost records again, so only a controller checks for them.
+                store.open_log(&found, self.is_controller, effects);
             }
-            StoreEvent::ElectionRead(bytes) => {
-                let state = ElectionState::of_text(&bytes);
-                self.election = Some(state.map_err(|error| unreadable(ELECTION_FILE, &error))?);
-            }
-            StoreEvent::SnapshotRead(bytes) => {
-                let (id, size) = self.snapshot.expect("the listing had a snapshot");
-                let timestamp_ms = self
-                    .restore_snapshot(id, size, bytes, raft, timeline)
-                    .map_err(|error| unreadable(&id.file_name(), &error))?;
-                snapshots.set_timestamp(id, Some(timestamp_ms));
-            }
-            StoreEvent::Opened => {}
+            StoreEvent::Opened => start_replay(timeline.end_offset(), store, effects)?,
             StoreEvent::Loaded(bytes) if bytes.is_empty() => {
                 let supported = timeline.applied().check_supported(self.allows_tiering);
                 supported.map_err(|error| format!("{error}. Nothing was changed"))?;
@@ -105,13 +83,8 @@ impl Loader {
                 let next = replay_batches(bytes, raft, store, timeline)?;
                 assert!(next > before, "loading makes no progress at offset {next}");
                 store.load_from(next, effects);
-                return Ok(false);
             }
             other => base::unexpected(&other),
-        }
-        self.outstanding -= 1;
-        if self.outstanding == 0 {
-            start_replay(timeline.end_offset(), store, effects)?;
         }
         Ok(false)
     }
@@ -161,20 +134,25 @@ impl Loader {
         Ok(())
     }
 
-    fn open_files(
+    fn restore(
         &mut self,
-        files: &[(String, u64)],
-        store: &mut Store,
-        effects: &mut Effects<Message>,
+        found: &Found,
+        raft: &mut Raft,
+        store: &Store,
+        snapshots: &mut Snapshots,
+        timeline: &mut Timeline,
     ) -> Result<(), String> {
-        let has_first_segment = files.iter().any(|(name, size)| name == FIRST_SEGMENT && *size > 0);
-        match self.snapshot {
-            Some((id, size)) => {
-                store.read_snapshot(&id.file_name(), size, effects);
-                self.outstanding += 1;
+        let unreadable = |name: &str, error: &dyn Display| {
+            format!("{} cannot be read: {error}", store.directory().join(name).display())
+        };
+        match &found.snapshot {
+            Some((id, bytes)) => {
+                let restored = self.restore_snapshot(*id, bytes.clone(), raft, timeline);
+                let timestamp_ms = restored.map_err(|error| unreadable(&id.file_name(), &error))?;
+                snapshots.set_timestamp(*id, Some(timestamp_ms));
             }
             // Older releases of Kafka format a static quorum without a snapshot.
-            None if has_first_segment => {}
+            None if found.files.iter().any(|(name, size)| name == FIRST_SEGMENT && *size > 0) => {}
             None if self.is_controller => {
                 return Err(format!(
                     "{} holds no snapshot: format the directory before starting the node",
@@ -183,17 +161,8 @@ impl Loader {
             }
             None => tracing::info!("no local metadata snapshot; fetching from the controllers"),
         }
-        if let Some((_, size)) = files.iter().find(|(name, _)| name == ELECTION_FILE) {
-            store.read_election(*size, effects);
-            self.outstanding += 1;
-        }
-        let has_log = files.iter().any(|(name, _)| name.ends_with(".log"));
-        // A crash during segment deletion can leave gaps below the snapshot. They are harmless.
-        let snapshot = self.snapshot.map_or(SnapshotId::BOOTSTRAP, |(id, _)| id);
-        let has_checkpoint = files.iter().any(|(name, _)| name == COMMITTED_FILE);
-        // A broker fetches lost records again, so only a controller checks for them.
-        store.open_log(has_log, snapshot, (has_checkpoint, self.is_controller), effects);
-        self.outstanding += 1;
+        let election = found.election.as_deref().map(ElectionState::of_text).transpose();
+        self.election = election.map_err(|error| unreadable(ELECTION_FILE, &error))?;
         Ok(())
     }
 
@@ -201,12 +170,11 @@ impl Loader {
     fn restore_snapshot(
         &mut self,
         id: SnapshotId,
-        size: u64,
         bytes: Bytes,
         raft: &mut Raft,
         timeline: &mut Timeline,
     ) -> Result<i64, InvalidMetadata> {
-        let snapshot = Snapshot::of_bytes(bytes)?;
+        let (size, snapshot) = (bytes.len() as u64, Snapshot::of_bytes(bytes)?);
         let records = replay::records_of(&snapshot)?;
         raft.on_snapshot(id, size, snapshot.kraft_version, snapshot.voters);
         if id == SnapshotId::BOOTSTRAP {

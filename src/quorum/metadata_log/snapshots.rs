@@ -4,18 +4,20 @@
 //! old snapshots and the log below the oldest remaining one. A failed snapshot loses nothing,
 //! because the log still has its records, and is retried.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Duration, Instant, LeaderEpoch, Now, SortedMap, millis};
+use base::{Duration, Instant, LeaderEpoch, Now, SortedMap, Token, millis};
 use bytes::Bytes;
+use commitlog::Files;
 use config::SimpleSettings;
-use io_api::{Effects, FileEffect, FileRef, IoError, IoResult, Tunable};
+use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoResult, Tunable};
 use metadata::{Image, ImageRecords, VersionedRecord};
 use raft::Raft;
 use raft::snapshot::{Snapshot, SnapshotId, SnapshotWriter};
 use shard_messages::Message;
 
-use super::store::{Installed, PARTIAL_SUFFIX, SnapshotStep, Store};
+use super::store::{Installed, PARTIAL_SUFFIX, Store};
 
 /// The records to encode per turn.
 const CHUNK_RECORDS: Tunable = Tunable::new("snapshot chunk", 1, ImageRecords::CHUNK_RECORDS);
@@ -77,14 +79,13 @@ impl Snapshots {
         }
     }
 
-    /// Registers the snapshots among `files` and deletes leftovers of a crash. Returns the latest
-    /// snapshot and its size.
+    /// Registers the snapshots among `files` and deletes leftovers of a crash.
     pub(super) fn on_listed(
         &mut self,
         files: &[(String, u64)],
         store: &mut Store,
         effects: &mut Effects<Message>,
-    ) -> Option<(SnapshotId, u64)> {
+    ) {
         for (name, bytes) in files {
             let stem =
                 name.strip_suffix(PARTIAL_SUFFIX).or_else(|| name.strip_suffix(DELETED_SUFFIX));
@@ -95,11 +96,10 @@ impl Snapshots {
                 self.retain(id, *bytes, None);
             }
         }
-        let (latest, Retained { bytes, .. }) = self.retained.last_key_value()?;
-        for id in self.retained.keys().filter(|id| *id != latest) {
+        // The loader reads the latest one.
+        for id in self.retained.keys().rev().skip(1) {
             store.read_snapshot_head(*id, effects);
         }
-        Some((*latest, *bytes))
     }
 
     pub(crate) fn on_head_read(&mut self, id: SnapshotId, head: Bytes) {
@@ -174,62 +174,41 @@ impl Snapshots {
             values: Vec::new(),
         });
         let file = store.file(&format!("{}{PARTIAL_SUFFIX}", id.file_name()));
-        let snapshot = self.in_progress.insert(InProgress {
-            id,
-            last_contained_ms: last.last_timestamp_ms,
-            file: file.clone(),
-            bytes: 0,
-            writer,
-            records: Some(
-                ImageRecords::new(Arc::clone(image))
-                    .with_chunk_records(CHUNK_RECORDS.count(store.tuning())),
-            ),
+        let records = ImageRecords::new(Arc::clone(image))
+            .with_chunk_records(CHUNK_RECORDS.count(store.tuning()));
+        let (partial, path) = (file.clone(), store.directory().join(id.file_name()));
+        let procedure = store.write_snapshot(effects, |files| {
+            write(files, (partial, path), (writer, head), records)
         });
-        let truncate = FileEffect::Truncate { token: SnapshotStep::Emptied, file, length: 0 };
-        store.snapshot_effect(truncate, effects);
-        store.snapshot_effect(snapshot.write(vec![head]), effects);
+        self.in_progress =
+            Some(InProgress { id, last_contained_ms: last.last_timestamp_ms, file, procedure });
     }
 
-    pub(crate) fn on_step(
+    pub(crate) fn on_written(
         &mut self,
         now: Now,
-        step: SnapshotStep,
-        result: IoResult<()>,
+        result: IoResult<u64>,
         raft: &mut Raft,
         store: &mut Store,
         effects: &mut Effects<Message>,
     ) {
-        if let Err(error) = result {
-            return self.on_failure(now, step, &error, store, effects);
-        }
-        let Some(snapshot) = &mut self.in_progress else { return };
-        let file = snapshot.file.clone();
-        let next = match step {
-            SnapshotStep::Emptied | SnapshotStep::Removed => return,
-            SnapshotStep::Written => match snapshot.next_chunk() {
-                Some(parts) => snapshot.write(parts),
-                None => FileEffect::Sync { token: SnapshotStep::Synced, file },
-            },
-            SnapshotStep::Synced => FileEffect::Rename {
-                token: SnapshotStep::Renamed,
-                from: file.path().to_path_buf(),
-                to: store.directory().join(snapshot.id.file_name()),
-                files: vec![file],
-            },
-            SnapshotStep::Renamed => FileEffect::SyncDirectory {
-                token: SnapshotStep::DirectorySynced,
-                directory: store.directory().to_owned(),
-            },
-            SnapshotStep::DirectorySynced => {
-                let InProgress { id, bytes, last_contained_ms, .. } = *snapshot;
-                self.in_progress = None;
+        let Some(InProgress { id, last_contained_ms, file, .. }) = self.in_progress.take() else {
+            return;
+        };
+        match result {
+            Ok(bytes) => {
                 self.retain(id, bytes, Some(last_contained_ms));
                 raft.add_snapshot(id, bytes);
                 tracing::info!(snapshot = id.file_name(), bytes, "wrote a metadata snapshot");
-                return self.apply_retention(now, raft, store, effects);
+                self.apply_retention(now, raft, store, effects);
             }
-        };
-        store.snapshot_effect(next, effects);
+            Err(error) => {
+                tracing::warn!(%error, "failed to write a metadata snapshot; will retry");
+                self.retry_at = now.mono + RETRY_BACKOFF;
+                self.due_at = self.retry_at;
+                store.remove_snapshot(file, effects);
+            }
+        }
     }
 
     /// Deletes all local snapshots in favour of one that was fetched from the leader.
@@ -240,6 +219,7 @@ impl Snapshots {
         effects: &mut Effects<Message>,
     ) {
         if let Some(snapshot) = self.in_progress.take() {
+            store.cancel_snapshot(snapshot.procedure);
             store.remove_snapshot(snapshot.file, effects);
         }
         for id in std::mem::take(&mut self.retained).into_keys() {
@@ -247,25 +227,6 @@ impl Snapshots {
         }
         self.retain(installed.id, installed.bytes, Some(installed.snapshot.last_contained_ms));
         self.appended_at_last = store.appended_bytes();
-    }
-
-    fn on_failure(
-        &mut self,
-        now: Now,
-        step: SnapshotStep,
-        error: &IoError,
-        store: &mut Store,
-        effects: &mut Effects<Message>,
-    ) {
-        if step == SnapshotStep::Removed {
-            return tracing::warn!(%error, "failed to delete an obsolete metadata snapshot");
-        }
-        // Only the first of several failed operations counts.
-        let Some(snapshot) = self.in_progress.take() else { return };
-        tracing::warn!(%error, "failed to write a metadata snapshot; will retry");
-        self.retry_at = now.mono + RETRY_BACKOFF;
-        self.due_at = self.retry_at;
-        store.remove_snapshot(snapshot.file, effects);
     }
 
     fn apply_retention(
@@ -320,34 +281,43 @@ struct InProgress {
     id: SnapshotId,
     last_contained_ms: i64,
     file: FileRef,
-    bytes: u64,
-    writer: SnapshotWriter,
-    /// The remaining records; `None` after the footer.
-    records: Option<ImageRecords>,
+    procedure: Token,
 }
 
-impl InProgress {
-    fn write(&mut self, parts: Vec<Bytes>) -> FileEffect<SnapshotStep> {
-        let position = self.bytes;
-        self.bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        FileEffect::Write { token: SnapshotStep::Written, file: self.file.clone(), position, parts }
+/// Writes a chunk in each turn, and then renames `file` to `path` durably. Returns its size.
+async fn write(
+    files: Files,
+    (file, path): (FileRef, PathBuf),
+    (mut writer, head): (SnapshotWriter, Bytes),
+    records: ImageRecords,
+) -> IoResult<u64> {
+    let mut size = 0;
+    let mut append = |parts: Vec<Bytes>| {
+        let position = size;
+        size += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        FileEffect::Write { token: (), file: file.clone(), position, parts }
+    };
+    let truncation = FileEffect::Truncate { token: (), file: file.clone(), length: 0 };
+    files.all(vec![truncation, append(vec![head])], FileOutcome::done).await?;
+    for chunk in records {
+        files.one(append(batches(&mut writer, chunk))).await.done()?;
     }
+    files.one(append(vec![writer.end()])).await.done()?;
+    files.sync_and_rename(&file, path.clone()).await?;
+    files.sync_directory(path.parent().expect("a snapshot is in a directory")).await?;
+    Ok(size)
+}
 
-    fn next_chunk(&mut self) -> Option<Vec<Bytes>> {
-        let Some(records) = self.records.as_mut()?.next() else {
-            self.records = None;
-            return Some(vec![self.writer.end()]);
-        };
-        let encode = |record: &VersionedRecord| record.encode().expect("replayed records encode");
-        let values: Vec<Bytes> = records.iter().map(encode).collect();
-        let (mut rest, mut batches) = (&*values, Vec::new());
-        while !rest.is_empty() {
-            let (bytes, count) = self.writer.batch(rest);
-            batches.push(bytes);
-            rest = &rest[count..];
-        }
-        Some(batches)
+fn batches(writer: &mut SnapshotWriter, records: Vec<VersionedRecord>) -> Vec<Bytes> {
+    let encode = |record: &VersionedRecord| record.encode().expect("replayed records encode");
+    let values: Vec<Bytes> = records.iter().map(encode).collect();
+    let (mut rest, mut batches) = (&*values, Vec::new());
+    while !rest.is_empty() {
+        let (bytes, count) = writer.batch(rest);
+        batches.push(bytes);
+        rest = &rest[count..];
     }
+    batches
 }
 
 #[cfg(test)]

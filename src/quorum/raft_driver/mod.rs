@@ -188,7 +188,7 @@ impl RaftDriver {
 
     /// Starts loading. The replica joins the quorum when that is complete.
     pub(crate) fn load(&mut self, effects: &mut Effects<Message>) {
-        self.store.list(effects);
+        self.store.find_files(effects);
     }
 
     /// The records from formatting, which the first leader writes to an empty log.
@@ -523,8 +523,8 @@ impl RaftDriver {
         match event {
             StoreEvent::Failed(message) => self.fail(message, effects),
             StoreEvent::SnapshotHeadRead(id, head) => self.snapshots.on_head_read(id, head),
-            StoreEvent::Snapshots(step, result) => {
-                self.snapshots.on_step(now, step, result, &mut self.raft, &mut self.store, effects);
+            StoreEvent::SnapshotWritten(result) => {
+                self.snapshots.on_written(now, result, &mut self.raft, &mut self.store, effects);
             }
             StoreEvent::ElectionWritten => {
                 let write = self.election_write.take().expect("a write was in flight");
@@ -555,11 +555,7 @@ impl RaftDriver {
                     effects.push(Effect::Stopped);
                 }
             }
-            StoreEvent::Listed(_)
-            | StoreEvent::ElectionRead(_)
-            | StoreEvent::SnapshotRead(_)
-            | StoreEvent::Opened
-            | StoreEvent::Loaded(_) => {
+            StoreEvent::Found(_) | StoreEvent::Opened | StoreEvent::Loaded(_) => {
                 if let Err(message) = self.continue_loading(now, event, effects) {
                     self.fail(message, effects);
                 }

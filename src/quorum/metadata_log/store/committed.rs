@@ -5,12 +5,11 @@
 use std::path::PathBuf;
 
 use base::{Duration, Instant, Offset};
-use commitlog::AtomicFile;
-use io_api::{Effects, IoResult};
+use io_api::Effects;
 use shard_messages::Message;
 
+use super::Finished;
 use super::io::Io;
-use super::{COMMITTED_FILE, Step};
 
 /// The shortest time between two writes, each of which takes two syncs.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -21,8 +20,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct CommittedFile {
     path: PathBuf,
     stored: Offset,
-    /// The write in flight, and its offset.
-    write: Option<(AtomicFile, Offset)>,
+    is_writing: bool,
     started_at: Option<Instant>,
     /// Set while a change waits for the end of [`INTERVAL_MIN`].
     due_at: Option<Instant>,
@@ -30,19 +28,16 @@ pub(super) struct CommittedFile {
 
 impl CommittedFile {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, stored: Offset(0), write: None, started_at: None, due_at: None }
+        Self { path, stored: Offset(0), is_writing: false, started_at: None, due_at: None }
     }
 
     pub(super) fn stored(&self) -> Offset {
         self.stored
     }
 
-    pub(super) fn on_read(&mut self, bytes: &[u8]) {
-        let content = String::from_utf8_lossy(bytes);
-        self.stored = Offset(content.trim().parse().unwrap_or_else(|_| {
-            tracing::warn!(?content, "ignoring invalid {COMMITTED_FILE}");
-            0
-        }));
+    /// The file was read, or a write has ended. `offset` is `None` if that has failed.
+    pub(super) fn on_stored(&mut self, offset: Option<Offset>) {
+        (self.stored, self.is_writing) = (offset.unwrap_or(self.stored), false);
     }
 
     /// A broker may have lost records, which it fetches again.
@@ -51,7 +46,7 @@ impl CommittedFile {
     }
 
     pub(super) fn is_writing(&self) -> bool {
-        self.write.is_some()
+        self.is_writing
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -86,29 +81,10 @@ impl CommittedFile {
     }
 
     pub(super) fn store(&mut self, committed: Offset, io: &mut Io, effects: &mut Effects<Message>) {
-        let (text, mut out) = (format!("{committed}\n"), Vec::new());
-        let file = AtomicFile::replace(self.path.clone(), text, Step::WriteCommitted, &mut out);
-        self.write = Some((file, committed));
-        io.submit_all(out, effects);
-    }
-
-    /// Returns the result once the write has ended.
-    pub(super) fn on_step(
-        &mut self,
-        result: IoResult<()>,
-        io: &mut Io,
-        effects: &mut Effects<Message>,
-    ) -> Option<IoResult<()>> {
-        let mut out = Vec::new();
-        let (file, offset) = self.write.as_mut().expect("a write is in flight");
-        let result = file.on_done(result, Step::WriteCommitted, &mut out);
-        io.submit_all(out, effects);
-        match result {
-            Ok(false) => return None,
-            Ok(true) => self.stored = *offset,
-            Err(_) => {}
-        }
-        self.write = None;
-        Some(result.map(drop))
+        self.is_writing = true;
+        let (path, text) = (self.path.clone(), format!("{committed}\n"));
+        io.run(effects, |files| async move {
+            Ok(Finished::Committed(files.replace(path, text).await.map(|()| committed)))
+        });
     }
 }

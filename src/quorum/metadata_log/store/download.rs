@@ -3,16 +3,18 @@
 //! Chunks go to a `.part` file, which is read back, validated, synced and renamed. From then on
 //! it survives a crash: the next start finds the log behind its latest snapshot and resets it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use io_api::{Effects, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
+use commitlog::Files;
+use io_api::{Effects, FileEffect, FileRef, IoError, IoErrorKind, IoResult};
 use metadata::Image;
 use raft::snapshot::SnapshotId;
 use shard_messages::Message;
 
+use super::files::read_whole;
 use super::io::Io;
-use super::{Installed, PARTIAL_SUFFIX, Step, StoreEvent};
+use super::{Finished, Installed, PARTIAL_SUFFIX, Step, StoreEvent};
 use crate::metadata_log::conflict;
 use crate::metadata_log::replay::{self, InvalidMetadata};
 
@@ -27,16 +29,6 @@ pub(crate) enum DownloadError {
     OtherHistory,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DownloadStep {
-    /// A write, or the initial truncation.
-    Written,
-    Read,
-    Synced,
-    Renamed,
-    DirectorySynced,
-}
-
 #[derive(Debug)]
 struct Download {
     id: SnapshotId,
@@ -45,10 +37,8 @@ struct Download {
     writes_in_flight: u32,
     /// The first write that failed for lack of space.
     error: Option<IoError>,
-    has_all_chunks: bool,
-    /// The committed metadata that the snapshot replaces.
-    committed: Image,
-    validated: Option<Box<Installed>>,
+    /// Once all chunks have arrived: the committed metadata that the snapshot replaces.
+    committed: Option<Image>,
 }
 
 #[derive(Debug)]
@@ -84,11 +74,11 @@ impl SnapshotDownloader {
             self.restart(id, io, effects);
         }
         let download = self.current();
-        let expected = (download.id, download.bytes, download.has_all_chunks);
+        let expected = (download.id, download.bytes, download.committed.is_some());
         assert_eq!(expected, (id, position, false), "snapshot chunks arrive in order");
         download.bytes += bytes.len() as u64;
         download.writes_in_flight += 1;
-        let (token, file) = (Step::Download(DownloadStep::Written), download.file.clone());
+        let (token, file) = (Step::WriteDownload, download.file.clone());
         io.submit(FileEffect::Write { token, file, position, parts: vec![bytes] }, effects);
     }
 
@@ -101,43 +91,9 @@ impl SnapshotDownloader {
         effects: &mut Effects<Message>,
     ) {
         let download = self.current();
-        assert_eq!((download.id, download.has_all_chunks), (id, false), "unexpected snapshot");
-        download.has_all_chunks = true;
-        download.committed = committed;
-        self.read_back_if_written(io, effects);
-    }
-
-    /// Returns the snapshot once it is durable under its final name.
-    pub(super) fn on_step(
-        &mut self,
-        step: DownloadStep,
-        outcome: FileOutcome,
-        io: &mut Io,
-        effects: &mut Effects<Message>,
-    ) -> Option<Box<Installed>> {
-        match step {
-            DownloadStep::Written => self.on_written(outcome.done(), io, effects),
-            DownloadStep::Read => self.validate(io.check(outcome.read())?, io, effects),
-            DownloadStep::Synced => {
-                self.check(outcome.done(), io, effects)?;
-                let (name, file) = (self.current().id.file_name(), self.current().file.clone());
-                let (from, to) = (file.path().to_path_buf(), self.directory.join(name));
-                let token = Step::Download(DownloadStep::Renamed);
-                io.submit(FileEffect::Rename { token, from, to, files: vec![file] }, effects);
-            }
-            DownloadStep::Renamed => {
-                self.check(outcome.done(), io, effects)?;
-                let token = Step::Download(DownloadStep::DirectorySynced);
-                let directory = self.directory.clone();
-                io.submit(FileEffect::SyncDirectory { token, directory }, effects);
-            }
-            DownloadStep::DirectorySynced => {
-                io.check(outcome.done())?;
-                let validated = self.current.take().and_then(|download| download.validated);
-                return Some(validated.expect("validation precedes the sync"));
-            }
-        }
-        None
+        assert_eq!((download.id, download.committed.is_some()), (id, false), "unexpected snapshot");
+        download.committed = Some(committed);
+        self.install_if_written(io, effects);
     }
 
     fn restart(&mut self, id: SnapshotId, io: &mut Io, effects: &mut Effects<Message>) {
@@ -155,15 +111,18 @@ impl SnapshotDownloader {
             bytes: 0,
             writes_in_flight: writes_in_flight + 1,
             error: None,
-            has_all_chunks: false,
-            committed: Image::default(),
-            validated: None,
+            committed: None,
         });
-        let token = Step::Download(DownloadStep::Written);
-        io.submit(FileEffect::Truncate { token, file, length: 0 }, effects);
+        io.submit(FileEffect::Truncate { token: Step::WriteDownload, file, length: 0 }, effects);
     }
 
-    fn on_written(&mut self, result: IoResult<()>, io: &mut Io, effects: &mut Effects<Message>) {
+    /// Takes the outcome of a write, or of the initial truncation.
+    pub(super) fn on_written(
+        &mut self,
+        result: IoResult<()>,
+        io: &mut Io,
+        effects: &mut Effects<Message>,
+    ) {
         let download = self.current();
         download.writes_in_flight -= 1;
         match result {
@@ -172,54 +131,33 @@ impl SnapshotDownloader {
             }
             result => drop(io.check(result)),
         }
-        self.read_back_if_written(io, effects);
+        self.install_if_written(io, effects);
     }
 
-    fn read_back_if_written(&mut self, io: &mut Io, effects: &mut Effects<Message>) {
-        let download = self.current();
-        if !download.has_all_chunks || download.writes_in_flight > 0 {
+    fn install_if_written(&mut self, io: &mut Io, effects: &mut Effects<Message>) {
+        let is_written = |it: &mut Download| it.committed.is_some() && it.writes_in_flight == 0;
+        let Some(Download { id, file, bytes, error, committed: Some(committed), .. }) =
+            self.current.take_if(is_written)
+        else {
             return;
+        };
+        if let Some(error) = error {
+            return self.reject((id, file), DownloadError::NoSpace(error), io, effects);
         }
-        if let Some(error) = download.error.take() {
-            return self.reject(DownloadError::NoSpace(error), io, effects);
-        }
-        io.read(Step::Download(DownloadStep::Read), download.file.clone(), download.bytes, effects);
+        let directory = self.directory.clone();
+        io.run(effects, |files| async move {
+            let result = install(&files, (id, &file, bytes), &committed, &directory).await?;
+            Ok(result.map_or_else(|error| Finished::Rejected((id, file), error), Finished::Fetched))
+        });
     }
 
-    fn validate(&mut self, content: Bytes, io: &mut Io, effects: &mut Effects<Message>) {
-        let download = self.current();
-        let (id, bytes) = (download.id, download.bytes);
-        match replay::read_snapshot(id, content) {
-            Ok((_, image)) if conflict::contradicts(&download.committed, &image) => {
-                self.reject(DownloadError::OtherHistory, io, effects);
-            }
-            Ok((snapshot, image)) => {
-                download.validated = Some(Box::new(Installed { id, bytes, snapshot, image }));
-                let token = Step::Download(DownloadStep::Synced);
-                io.submit(FileEffect::Sync { token, file: download.file.clone() }, effects);
-            }
-            Err(error) => self.reject(DownloadError::Invalid(error), io, effects),
-        }
-    }
-
-    /// A full disk rejects the snapshot, which is then fetched again. Other errors are fatal.
-    fn check(
+    pub(super) fn reject(
         &mut self,
-        result: IoResult<()>,
+        (id, file): (SnapshotId, FileRef),
+        error: DownloadError,
         io: &mut Io,
         effects: &mut Effects<Message>,
-    ) -> Option<()> {
-        match result {
-            Err(error) if error.kind == IoErrorKind::NoSpace => {
-                self.reject(DownloadError::NoSpace(error), io, effects);
-                None
-            }
-            result => io.check(result),
-        }
-    }
-
-    fn reject(&mut self, error: DownloadError, io: &mut Io, effects: &mut Effects<Message>) {
-        let Download { id, file, .. } = self.current.take().expect("a download is in progress");
+    ) {
         io.remove_snapshot(file, effects);
         self.has_failed = true;
         io.emit(StoreEvent::SnapshotRejected(id, error));
@@ -227,5 +165,27 @@ impl SnapshotDownloader {
 
     fn current(&mut self) -> &mut Download {
         self.current.as_mut().expect("a download is in progress")
+    }
+}
+
+/// Validates the written file, and gives it its final name durably. A full disk rejects the
+/// snapshot, which is then fetched again. Other errors are fatal.
+async fn install(
+    files: &Files,
+    (id, file, bytes): (SnapshotId, &FileRef, u64),
+    committed: &Image,
+    directory: &Path,
+) -> IoResult<Result<Box<Installed>, DownloadError>> {
+    let installed = match replay::read_snapshot(id, read_whole(files, file, bytes).await?) {
+        Ok((_, image)) if conflict::contradicts(committed, &image) => {
+            return Ok(Err(DownloadError::OtherHistory));
+        }
+        Ok((snapshot, image)) => Box::new(Installed { id, bytes, snapshot, image }),
+        Err(error) => return Ok(Err(DownloadError::Invalid(error))),
+    };
+    match files.sync_and_rename(file, directory.join(id.file_name())).await {
+        Err(error) if error.kind == IoErrorKind::NoSpace => Ok(Err(DownloadError::NoSpace(error))),
+        Err(error) => Err(error),
+        Ok(()) => files.sync_directory(directory).await.map(|()| Ok(installed)),
     }
 }

@@ -1,12 +1,13 @@
 //! The store's file operations in flight, and the events that it has not reported yet.
 
 use base::{Slab, Token};
+use commitlog::{Files, Procedure};
 use io_api::{
     Effects, ExpectedRead, FileEffect, FileOutcome, FileRef, IoResult, ListedSizes, ReadRetries,
 };
 use shard_messages::Message;
 
-use super::{SnapshotStep, Step, StoreEvent};
+use super::{Finished, Step, StoreEvent};
 
 /// The limit on file operations in flight.
 const STEPS_MAX: usize = 1 << 16;
@@ -14,6 +15,7 @@ const STEPS_MAX: usize = 1 << 16;
 #[derive(Debug)]
 pub(super) struct Io {
     steps: Slab<(Step, Option<ExpectedRead>)>,
+    procedures: Slab<Procedure<usize, IoResult<Finished>>>,
     reads: ReadRetries,
     /// The files at startup.
     sizes: ListedSizes,
@@ -24,6 +26,7 @@ impl Io {
     pub(super) fn new() -> Self {
         Self {
             steps: Slab::new(STEPS_MAX),
+            procedures: Slab::new(STEPS_MAX),
             reads: ReadRetries::default(),
             sizes: ListedSizes::default(),
             events: Vec::new(),
@@ -54,24 +57,58 @@ impl Io {
         all.into_iter().for_each(|effect| self.submit(effect, effects));
     }
 
-    /// Reads up to `length` bytes from the start of `file`.
-    pub(super) fn read(
+    /// Starts a procedure (decision 0115). An error of it is fatal.
+    pub(super) fn run<F: Future<Output = IoResult<Finished>> + Send + 'static>(
         &mut self,
-        token: Step,
-        file: FileRef,
-        length: u64,
+        effects: &mut Effects<Message>,
+        body: impl FnOnce(Files) -> F,
+    ) -> Token {
+        let mut out = Vec::new();
+        let procedure = Procedure::start(|tag| tag, body, &mut out);
+        let id = self.procedures.must_insert(procedure, "few procedures overlap");
+        self.submit_for(id, out, effects);
+        id
+    }
+
+    /// Takes an outcome for a procedure, which may be cancelled. Returns its result at its end.
+    pub(super) fn on_procedure(
+        &mut self,
+        (id, tag): (Token, usize),
+        outcome: FileOutcome,
+        effects: &mut Effects<Message>,
+    ) -> Option<IoResult<Finished>> {
+        let mut out = Vec::new();
+        let result = self.procedures.get_mut(id)?.on_file(tag, outcome, &mut out);
+        self.submit_for(id, out, effects);
+        result.inspect(|_| self.cancel(id))
+    }
+
+    pub(super) fn waits_for_space(&self, id: Token) -> bool {
+        self.procedures.get(id).is_some_and(Procedure::waits_for_space)
+    }
+
+    /// Repeats the step of a procedure that [waits for space](Self::waits_for_space).
+    pub(super) fn retry(&mut self, id: Token, effects: &mut Effects<Message>) {
+        let mut out = Vec::new();
+        self.procedures.get_mut(id).expect("it waits for space").resume(&mut out);
+        self.submit_for(id, out, effects);
+    }
+
+    pub(super) fn cancel(&mut self, id: Token) {
+        self.procedures.remove(id);
+    }
+
+    fn submit_for(
+        &mut self,
+        id: Token,
+        out: Vec<FileEffect<usize>>,
         effects: &mut Effects<Message>,
     ) {
-        match u32::try_from(length) {
-            Ok(length) => {
-                self.submit(FileEffect::Read { token, file, position: 0, length }, effects)
-            }
-            Err(_) => self.fail(format!("{} is too large to read", file.path().display())),
-        }
+        self.submit_all(out.into_iter().map(|it| it.map(|tag| Step::Procedure(id, tag))), effects);
     }
 
     pub(super) fn remove_snapshot(&mut self, file: FileRef, effects: &mut Effects<Message>) {
-        let (token, path) = (Step::Snapshots(SnapshotStep::Removed), file.path().to_path_buf());
+        let (token, path) = (Step::RemoveSnapshot, file.path().to_path_buf());
         self.submit(FileEffect::Remove { token, path, files: vec![file] }, effects);
     }
 

@@ -5,7 +5,7 @@
 
 mod committed;
 mod download;
-mod election;
+mod files;
 mod io;
 mod reads;
 #[cfg(test)]
@@ -19,8 +19,8 @@ use base::{
 };
 use bytes::{Bytes, BytesMut};
 use commitlog::{
-    AppendBatch, AppendError, AtomicFile, Checkpoints, Log, LogConfig, LogEvent, LogParams,
-    LogState, LogStep, ReadRequest,
+    AppendBatch, AppendError, Checkpoints, Files, Log, LogConfig, LogEvent, LogParams, LogState,
+    LogStep, ReadRequest,
 };
 use io_api::{
     Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult, ListedSizes, Tunable, Tuning,
@@ -32,8 +32,8 @@ use shard_messages::Message;
 
 use committed::CommittedFile;
 pub(crate) use download::DownloadError;
-use download::{DownloadStep, SnapshotDownloader};
-use election::ElectionWrite;
+use download::SnapshotDownloader;
+pub(crate) use files::Found;
 use io::Io;
 use reads::RangeReads;
 pub(crate) use reads::StoreReadError;
@@ -45,22 +45,19 @@ pub(super) const COMMITTED_FILE: &str = "committed-offset-checkpoint";
 pub const CONFLICT_FILE: &str = "history-conflict";
 /// The suffix of a snapshot that is being written or fetched, as in Kafka.
 pub(super) const PARTIAL_SUFFIX: &str = ".part";
-const COMMITTED_FILE_BYTES_MAX: u64 = 64;
 /// Enough for a snapshot's first batch.
-const SNAPSHOT_HEAD_BYTES: u64 = 64 << 10;
+const SNAPSHOT_HEAD_BYTES: u32 = 64 << 10;
 const LOAD_CHUNK_BYTES: Tunable = Tunable::new("metadata load", 200, 4 << 20);
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum StoreEvent {
-    /// File names and sizes; empty if the directory does not exist.
-    Listed(Vec<(String, u64)>),
-    ElectionRead(Bytes),
-    SnapshotRead(Bytes),
+    /// The outcome of [`Store::find_files`].
+    Found(Found),
     /// Empty if the read failed.
     SnapshotHeadRead(SnapshotId, Bytes),
-    /// The outcome of [`Store::snapshot_effect`] or [`Store::remove_snapshot`].
-    Snapshots(SnapshotStep, IoResult<()>),
+    /// The size of the file of [`Store::write_snapshot`], which is durable.
+    SnapshotWritten(IoResult<u64>),
     /// `quorum-state` is durable.
     ElectionWritten,
     /// The log is ready for reads and appends.
@@ -84,15 +81,16 @@ pub(crate) enum StoreEvent {
     Failed(String),
 }
 
-/// The file operations that write or delete a local snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SnapshotStep {
-    Emptied,
-    Written,
-    Synced,
-    Renamed,
-    DirectorySynced,
-    Removed,
+/// The result of a procedure.
+enum Finished {
+    Event(StoreEvent),
+    Found(Found, ListedSizes),
+    Election,
+    /// The offset that [`COMMITTED_FILE`] now has.
+    Committed(IoResult<Offset>),
+    /// A fetched snapshot is durable under its final name.
+    Fetched(Box<Installed>),
+    Rejected((SnapshotId, FileRef), DownloadError),
 }
 
 /// A period in which writes are pending and the log has completed no sync.
@@ -117,23 +115,14 @@ pub(crate) struct Installed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Log(LogStep),
-    List,
-    ReadElection,
-    WriteElection,
-    ReadCommitted {
-        has_log: bool,
-        is_required: bool,
-    },
-    WriteCommitted,
-    ReadConflict,
-    WriteConflict,
-    ReadSnapshot,
+    /// A procedure and the tag of its effect.
+    Procedure(Token, usize),
     ReadSnapshotHead(SnapshotId),
     ReadSnapshotChunk(Token),
     /// A range read and the index of its part.
     ReadRange(Token, usize),
-    Snapshots(SnapshotStep),
-    Download(DownloadStep),
+    RemoveSnapshot,
+    WriteDownload,
 }
 
 #[derive(Debug)]
@@ -166,13 +155,14 @@ pub(crate) struct Store {
     log_events: Vec<LogEvent>,
     reads: RangeReads,
     downloader: SnapshotDownloader,
-    election_write: Option<ElectionWrite>,
+    /// The procedure that writes `quorum-state`.
+    election_write: Option<Token>,
+    /// When to resume it; set while the disk is full.
+    election_retry_at: Option<Instant>,
     /// The latest snapshot, while the log is being opened.
     opening: Option<SnapshotId>,
     committed_file: CommittedFile,
     closing: Closing,
-    /// The write of [`CONFLICT_FILE`], and its message.
-    conflict_write: Option<(AtomicFile, String)>,
     truncation: Option<Truncation>,
     needs_sync: bool,
     appended_bytes: u64,
@@ -194,10 +184,10 @@ impl Store {
             reads: RangeReads::new(directory.clone()),
             downloader: SnapshotDownloader::new(directory.clone()),
             election_write: None,
+            election_retry_at: None,
             opening: None,
             committed_file: CommittedFile::new(directory.join(COMMITTED_FILE)),
             closing: Closing::NotBegun,
-            conflict_write: None,
             truncation: None,
             needs_sync: false,
             appended_bytes: 0,
@@ -257,7 +247,7 @@ impl Store {
     fn track_wait(&mut self, now: Instant) {
         let mut wait = self.wait.unwrap_or(DiskWait { since: now, lacks_space: false });
         wait.lacks_space |= self.is_full()
-            || self.election_write.as_ref().is_some_and(|write| write.next_timer().is_some())
+            || self.election_retry_at.is_some()
             || self.log.as_ref().is_some_and(Log::waits_for_space)
             || self.downloader.has_failed();
         self.wait = self.is_waiting().then_some(wait);
@@ -283,49 +273,33 @@ impl Store {
 
     // Opening.
 
-    pub(crate) fn list(&mut self, effects: &mut Effects<Message>) {
-        let directory = self.directory.clone();
-        self.io.submit(FileEffect::List { token: Step::List, directory }, effects);
-    }
-
-    pub(super) fn read_election(&mut self, size: u64, effects: &mut Effects<Message>) {
-        self.io.read(Step::ReadElection, self.file(ELECTION_FILE), size, effects);
-    }
-
-    /// Fails with the message in [`CONFLICT_FILE`].
-    pub(super) fn repeat_conflict(&mut self, size: u64, effects: &mut Effects<Message>) {
-        self.io.read(Step::ReadConflict, self.file(CONFLICT_FILE), size, effects);
-    }
-
-    pub(super) fn read_snapshot(&mut self, name: &str, size: u64, effects: &mut Effects<Message>) {
-        self.io.read(Step::ReadSnapshot, self.file(name), size, effects);
+    /// Reads everything but the log.
+    pub(crate) fn find_files(&mut self, effects: &mut Effects<Message>) {
+        self.io.run(effects, |files| files::find(files, self.directory.clone()));
     }
 
     pub(super) fn read_snapshot_head(&mut self, id: SnapshotId, effects: &mut Effects<Message>) {
-        let file = self.file(&id.file_name());
-        self.io.read(Step::ReadSnapshotHead(id), file, SNAPSHOT_HEAD_BYTES, effects);
+        let (token, file) = (Step::ReadSnapshotHead(id), self.file(&id.file_name()));
+        self.io.submit(
+            FileEffect::Read { token, file, position: 0, length: SNAPSHOT_HEAD_BYTES },
+            effects,
+        );
     }
 
-    /// Opens or creates the log that continues the latest `snapshot`. `has_checkpoint` says that
-    /// [`COMMITTED_FILE`] exists, and `is_required` that the log must reach its offset.
+    /// Opens or creates the log that continues the latest snapshot. `is_required` says that it must
+    /// reach the offset in [`COMMITTED_FILE`].
     pub(super) fn open_log(
         &mut self,
-        has_log: bool,
-        snapshot: SnapshotId,
-        (has_checkpoint, is_required): (bool, bool),
+        found: &Found,
+        is_required: bool,
         effects: &mut Effects<Message>,
     ) {
+        let has_log = found.files.iter().any(|(name, _)| name.ends_with(".log"));
+        // A crash during segment deletion can leave gaps below the snapshot. They are harmless.
+        let snapshot = found.snapshot.as_ref().map_or(SnapshotId::BOOTSTRAP, |(id, _)| *id);
         self.opening = Some(snapshot);
-        if !has_checkpoint {
-            return self.recover(has_log, Offset(0), effects);
-        }
-        let file = self.file(COMMITTED_FILE);
-        let step = Step::ReadCommitted { has_log, is_required };
-        self.io.read(step, file, COMMITTED_FILE_BYTES_MAX, effects);
-    }
-
-    fn recover(&mut self, has_log: bool, committed: Offset, effects: &mut Effects<Message>) {
-        let snapshot = self.opening.expect("the log is being opened");
+        self.committed_file.on_stored(Some(found.committed));
+        let committed = if is_required { found.committed } else { Offset(0) };
         let is_log_needed = committed > snapshot.end_offset;
         if !has_log && is_log_needed {
             return self.fail_corrupt(&format!(
@@ -456,12 +430,20 @@ impl Store {
         self.io.submit(FileEffect::Read { token, file, position, length }, effects);
     }
 
-    pub(super) fn snapshot_effect(
+    /// Runs `write`, and returns its id for [`Store::cancel_snapshot`].
+    pub(super) fn write_snapshot<F: Future<Output = IoResult<u64>> + Send + 'static>(
         &mut self,
-        effect: FileEffect<SnapshotStep>,
         effects: &mut Effects<Message>,
-    ) {
-        self.io.submit(effect.map(Step::Snapshots), effects);
+        write: impl FnOnce(Files) -> F,
+    ) -> Token {
+        self.io.run(effects, |files| {
+            let written = write(files);
+            async { Ok(Finished::Event(StoreEvent::SnapshotWritten(written.await))) }
+        })
+    }
+
+    pub(super) fn cancel_snapshot(&mut self, id: Token) {
+        self.io.cancel(id);
     }
 
     pub(super) fn remove_snapshot(&mut self, file: FileRef, effects: &mut Effects<Message>) {
@@ -497,7 +479,8 @@ impl Store {
     pub(crate) fn write_election(&mut self, text: String, effects: &mut Effects<Message>) {
         assert!(self.election_write.is_none(), "quorum-state writes do not overlap");
         let path = self.directory.join(ELECTION_FILE);
-        self.election_write = Some(ElectionWrite::start(path, text, &mut self.io, effects));
+        self.election_write =
+            Some(self.io.run(effects, |it| files::write_election(it, path, text)));
     }
 
     /// Appends a batch. It is written and synced at the end of the turn.
@@ -652,23 +635,13 @@ impl Store {
 
     /// Writes `message` to [`CONFLICT_FILE`], and then fails with it.
     pub(crate) fn fail_for_good(&mut self, message: String, effects: &mut Effects<Message>) {
-        let (path, mut out) = (self.directory.join(CONFLICT_FILE), Vec::new());
-        let file = AtomicFile::replace(path, format!("{message}\n"), Step::WriteConflict, &mut out);
-        self.conflict_write = Some((file, message));
-        self.io.submit_all(out, effects);
-    }
-
-    fn on_conflict_step(&mut self, result: IoResult<()>, effects: &mut Effects<Message>) {
-        let mut out = Vec::new();
-        let (file, message) = self.conflict_write.as_mut().expect("a write is in flight");
-        match file.on_done(result, Step::WriteConflict, &mut out) {
-            Ok(false) => self.io.submit_all(out, effects),
-            Ok(true) => self.io.fail(message.clone()),
-            Err(cause) => {
+        let path = self.directory.join(CONFLICT_FILE);
+        self.io.run(effects, |files| async move {
+            if let Err(cause) = files.replace(path, format!("{message}\n")).await {
                 tracing::warn!(%cause, "failed to write {CONFLICT_FILE}");
-                self.io.fail(message.clone());
             }
-        }
+            Ok(Finished::Event(StoreEvent::Failed(message)))
+        });
     }
 
     /// Closes the log and records the `committed` offset in [`COMMITTED_FILE`].
@@ -696,16 +669,16 @@ impl Store {
         }
     }
 
-    fn on_committed_step(&mut self, result: IoResult<()>, effects: &mut Effects<Message>) {
-        match self.committed_file.on_step(result, &mut self.io, effects) {
-            None => return,
-            Some(Ok(())) => {}
+    fn on_committed_written(&mut self, result: IoResult<Offset>, effects: &mut Effects<Message>) {
+        self.committed_file.on_stored(result.clone().ok());
+        match result {
+            Ok(_) => {}
             // The earlier offset stays valid. The log itself reports a full disk.
-            Some(Err(cause)) if cause.kind == IoErrorKind::NoSpace => {}
-            Some(Err(cause)) if self.closing == Closing::NotBegun => {
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => {}
+            Err(cause) if self.closing == Closing::NotBegun => {
                 self.io.check::<()>(Err(cause));
             }
-            Some(Err(cause)) => tracing::warn!(%cause, "failed to write {COMMITTED_FILE}"),
+            Err(cause) => tracing::warn!(%cause, "failed to write {COMMITTED_FILE}"),
         }
         match self.closing {
             Closing::NotBegun | Closing::Log(_) => {}
@@ -718,15 +691,19 @@ impl Store {
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let log = self.log.as_ref().and_then(Log::next_timer);
-        let election = self.election_write.as_ref().and_then(ElectionWrite::next_timer);
-        [log, election, self.retry_at, self.committed_file.next_timer()].into_iter().flatten().min()
+        Instant::earliest([
+            log,
+            self.election_retry_at,
+            self.retry_at,
+            self.committed_file.next_timer(),
+        ])
     }
 
     pub(crate) fn on_timer(&mut self, now: Now, effects: &mut Effects<Message>) {
         // The end of the turn starts the write or sets the timer again.
         self.committed_file.cancel_timer();
-        if let Some(write) = &mut self.election_write {
-            write.on_timer(now.mono, &mut self.io, effects);
+        if self.election_retry_at.take_if(|at| *at <= now.mono).is_some() {
+            self.io.retry(self.election_write.expect("the write waits for space"), effects);
         }
         if self.retry_at.is_some_and(|at| at <= now.mono) {
             self.retry_unwritten(now);
@@ -763,32 +740,14 @@ impl Store {
                 log.on_file(now, step, outcome, &mut self.log_effects, &mut self.log_events);
                 self.drain_log(now, effects);
             }
-            Step::List => {
-                let entries = match outcome.listed() {
-                    Err(error) if error.kind == IoErrorKind::NotFound => Vec::new(),
-                    listed => listed?,
-                };
-                io.set_sizes(ListedSizes::new(&self.directory, &entries));
-                let files = entries.into_iter().filter(|entry| !entry.is_directory);
-                io.emit(StoreEvent::Listed(files.map(|file| (file.name, file.length)).collect()));
-            }
-            Step::ReadElection => io.emit(StoreEvent::ElectionRead(outcome.read()?)),
-            Step::WriteElection => {
-                let write = self.election_write.as_mut().expect("a write is in flight");
-                if write.on_done(now.mono, outcome.done(), io, effects) {
-                    self.election_write = None;
-                    io.emit(StoreEvent::ElectionWritten);
+            Step::Procedure(id, tag) => match io.on_procedure((id, tag), outcome, effects) {
+                Some(finished) => self.on_finished(now, finished?, effects),
+                // Only the write of `quorum-state` waits.
+                None if io.waits_for_space(id) => {
+                    self.election_retry_at = Some(now.mono + DISK_FULL_BACKOFF)
                 }
-            }
-            Step::ReadCommitted { has_log, is_required } => {
-                self.committed_file.on_read(&outcome.read()?);
-                let required = if is_required { self.stored_committed() } else { Offset(0) };
-                self.recover(has_log, required, effects);
-            }
-            Step::ReadConflict => io.fail(String::from_utf8_lossy(&outcome.read()?).trim().into()),
-            Step::WriteConflict => self.on_conflict_step(outcome.done(), effects),
-            Step::WriteCommitted => self.on_committed_step(outcome.done(), effects),
-            Step::ReadSnapshot => io.emit(StoreEvent::SnapshotRead(outcome.read()?)),
+                None => {}
+            },
             Step::ReadSnapshotHead(id) => {
                 io.emit(StoreEvent::SnapshotHeadRead(id, outcome.read().unwrap_or_default()));
             }
@@ -802,14 +761,33 @@ impl Store {
                 io.emit(StoreEvent::SnapshotChunkRead(id, part));
             }
             Step::ReadRange(id, index) => self.reads.on_part(id, index, outcome.read()?, io),
-            Step::Snapshots(step) => io.emit(StoreEvent::Snapshots(step, outcome.done())),
-            Step::Download(step) => {
-                if let Some(snapshot) = self.downloader.on_step(step, outcome, io, effects) {
-                    self.start_truncation(now, Truncation::Install(snapshot), effects);
+            Step::RemoveSnapshot => {
+                if let Err(error) = outcome.done() {
+                    tracing::warn!(%error, "failed to delete an obsolete metadata snapshot");
                 }
             }
+            Step::WriteDownload => self.downloader.on_written(outcome.done(), io, effects),
         }
         Ok(())
+    }
+
+    fn on_finished(&mut self, now: Now, finished: Finished, effects: &mut Effects<Message>) {
+        match finished {
+            Finished::Event(event) => self.io.emit(event),
+            Finished::Found(found, sizes) => {
+                self.io.set_sizes(sizes);
+                self.io.emit(StoreEvent::Found(found));
+            }
+            Finished::Election => {
+                self.election_write = None;
+                self.io.emit(StoreEvent::ElectionWritten);
+            }
+            Finished::Committed(result) => self.on_committed_written(result, effects),
+            Finished::Fetched(it) => self.start_truncation(now, Truncation::Install(it), effects),
+            Finished::Rejected(it, error) => {
+                self.downloader.reject(it, error, &mut self.io, effects)
+            }
+        }
     }
 
     /// Submits the log's file operations and handles its events.

@@ -18,7 +18,7 @@ use sim_driver::{
     World, WorldEvent, WorldOptions,
 };
 
-use super::{COMMITTED_FILE, DownloadError, Installed, Store, StoreEvent, StoreReadError};
+use super::{DownloadError, Installed, Store, StoreEvent, StoreReadError};
 
 const DIRECTORY: &str = "/data/__cluster_metadata-0";
 /// The snapshot that is fetched, of a later epoch than the log.
@@ -74,13 +74,7 @@ impl Driver {
         let observed = Rc::clone(&self.observed);
         let mut observed = observed.borrow_mut();
         match event {
-            StoreEvent::Listed(files) => {
-                let ids = files.iter().filter_map(|(name, _)| SnapshotId::of_file_name(name));
-                let newest = ids.max().unwrap_or(SnapshotId::BOOTSTRAP);
-                let exists = files.iter().any(|(name, _)| name.ends_with(".log"));
-                let has_checkpoint = files.iter().any(|(name, _)| name == COMMITTED_FILE);
-                self.store.open_log(exists, newest, (has_checkpoint, true), effects);
-            }
+            StoreEvent::Found(found) => self.store.open_log(&found, true, effects),
             StoreEvent::Opened => {
                 let (start, _) = self.store.offsets();
                 self.store.load_from(start, effects);
@@ -125,7 +119,6 @@ impl Driver {
                 observed.reads.push(result);
                 self.next(now, effects, &mut observed);
             }
-            StoreEvent::Snapshots(..) => {}
             StoreEvent::Closed => effects.push(Effect::Stopped),
             other => panic!("{other:?}"),
         }
@@ -188,7 +181,7 @@ impl Machine for Driver {
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
-            Event::Started => self.store.list(effects),
+            Event::Started => self.store.find_files(effects),
             Event::File { token, outcome } => self.store.on_file(now, token, outcome, effects),
             Event::WakeUp => self.store.on_timer(now, effects),
             Event::Stop => self.store.close(now, self.committed, effects),
