@@ -1,13 +1,14 @@
 //! Work that would hold a shard for too long, and that a driver runs on another thread.
 
 use std::any::Any;
-use std::fmt;
 
 use base::Token;
 
 use crate::Event;
 
 /// A function of the values that it owns. Like a machine, it reads no clock and performs no I/O.
+#[derive(derive_more::Debug)]
+#[debug("Computation({token:?})")]
 pub struct Computation {
     token: Token,
     work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
@@ -22,11 +23,5 @@ impl Computation {
     /// Does the work, and returns the event for its machine.
     pub fn run<M>(self) -> Event<M> {
         Event::Computed { token: self.token, result: (self.work)() }
-    }
-}
-
-impl fmt::Debug for Computation {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Computation").field(&self.token).finish()
     }
 }

@@ -1,7 +1,6 @@
 //! File references, file effects and their results.
 
 use std::any::Any;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +15,8 @@ type Handle = Arc<dyn Any + Send + Sync>;
 /// Machines never open or close files, so 100,000 partitions do not need 300,000 descriptors.
 /// Clones share the open handle and follow renames, even on another core inside a [`FileSlice`].
 /// Two references are equal only if one is a clone of the other.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("FileRef({})", self.path().display())]
 pub struct FileRef(Arc<FileNode>);
 
 #[allow(clippy::disallowed_types)] // Cores share the slot, but write to it only rarely.
@@ -171,19 +171,14 @@ impl FileRef {
 }
 
 /// An entry in a driver's list of open files. Dropping the last [`FileRef`] still closes the file.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("WeakFileRef({:?})", self.upgrade())]
 pub struct WeakFileRef(std::sync::Weak<FileNode>);
 
 impl WeakFileRef {
     /// The file, if a [`FileRef`] to it still exists.
     pub fn upgrade(&self) -> Option<FileRef> {
         self.0.upgrade().map(FileRef)
-    }
-}
-
-impl fmt::Debug for WeakFileRef {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "WeakFileRef({:?})", self.upgrade())
     }
 }
 
@@ -194,12 +189,6 @@ impl PartialEq for FileRef {
 }
 
 impl Eq for FileRef {}
-
-impl fmt::Debug for FileRef {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "FileRef({})", self.path().display())
-    }
-}
 
 /// A range of a file that is to be sent.
 ///

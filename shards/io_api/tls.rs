@@ -1,12 +1,12 @@
 //! The TLS settings that machines pass to the driver.
 
-use std::fmt;
 use std::sync::Arc;
 
 use base::SortedMap;
 
 /// The TLS settings of one listener name.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("TlsListener {{ name: {name:?}, .. }}")]
 pub struct TlsListener {
     /// The listener's name.
     pub name: Arc<str>,
@@ -18,12 +18,6 @@ pub struct TlsListener {
     pub identifies_clients: bool,
     /// The `ssl.*` settings that are set, without a listener prefix. They include secrets.
     pub properties: SortedMap<String, String>,
-}
-
-impl fmt::Debug for TlsListener {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("TlsListener").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 /// New TLS settings. Established connections are not affected.

@@ -1,6 +1,5 @@
 //! Copies, reads, lists and deletes segments. Every call blocks.
 
-use std::fmt;
 use std::io::Read;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -34,6 +33,8 @@ const ABSENT_KEY: &str = "corelane-check";
 type Load = Arc<OnceLock<RemoteResult<Arc<Opened>>>>;
 
 /// The segments under one key prefix of a bucket or directory.
+#[derive(derive_more::Debug)]
+#[debug("Store({})", self.location())]
 pub struct Store {
     settings: StoreSettings,
     backend: Box<dyn Backend>,
@@ -399,11 +400,5 @@ impl Store {
 
     fn cache(&self) -> MutexGuard<'_, OpenedCache> {
         self.cache.lock().expect("not poisoned")
-    }
-}
-
-impl fmt::Debug for Store {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Store({})", self.location())
     }
 }

@@ -1,6 +1,5 @@
 //! How another thread observes a node: the machines' latest reports and the cores' counters.
 
-use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use base::Duration;
@@ -14,7 +13,8 @@ use crate::shared::Shared;
 type Slot = std::sync::Mutex<Option<(Instant, Report)>>;
 
 /// A handle to the node that has a clone of it in [`crate::Settings::monitor`].
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Monitor")]
 pub struct Monitor(Arc<OnceLock<Attached>>);
 
 struct Attached {
@@ -79,11 +79,5 @@ impl Monitor {
         if let Some(Ok(mut latest)) = slot.map(Slot::try_lock) {
             *latest = Some((now, report));
         }
-    }
-}
-
-impl fmt::Debug for Monitor {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Monitor").finish_non_exhaustive()
     }
 }

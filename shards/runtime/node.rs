@@ -1,6 +1,5 @@
 //! Starts, stops and joins a node's threads.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -30,6 +29,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub type MachineFactory<M> = Box<dyn FnOnce() -> Box<dyn Machine<Message = M>> + Send>;
 
 /// The threads and settings of a node.
+#[derive(derive_more::Debug)]
+#[debug("NodeSpec {{ settings: {settings:?}, .. }}")]
 pub struct NodeSpec<M> {
     /// One thread per core.
     pub threads: Vec<ThreadSpec<M>>,
@@ -38,6 +39,8 @@ pub struct NodeSpec<M> {
 }
 
 /// One event loop thread.
+#[derive(derive_more::Debug)]
+#[debug("ThreadSpec {{ name: {name:?}, .. }}")]
 pub struct ThreadSpec<M> {
     /// The thread's name. Linux keeps its first 15 bytes.
     pub name: String,
@@ -48,6 +51,8 @@ pub struct ThreadSpec<M> {
 }
 
 /// A running node.
+#[derive(derive_more::Debug)]
+#[debug("Node {{ threads: {:?}, .. }}", self.threads.len())]
 pub struct Node {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -163,24 +168,6 @@ impl Node {
         }
         ThreadPool::close(self.disks.pools(), DRAIN_TIMEOUT);
         self.shared.failure().map_or(Ok(()), |error| Err(error.clone()))
-    }
-}
-
-impl fmt::Debug for Node {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Node").field("threads", &self.threads.len()).finish()
-    }
-}
-
-impl<M> fmt::Debug for NodeSpec<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("NodeSpec").field("settings", &self.settings).finish_non_exhaustive()
-    }
-}
-
-impl<M> fmt::Debug for ThreadSpec<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("ThreadSpec").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! A node's running process: its shards, their cores and their pending inputs.
 
 use std::collections::VecDeque;
-use std::fmt;
 
 use base::{Duration, Instant, ShardId};
 use io_api::{Effects, Event, Lane, Machine, Report, SocketId};
@@ -10,17 +9,13 @@ use crate::fault::Crash;
 use crate::lanes::Lanes;
 
 /// A machine and the core that it runs on. Machines of one core share its turns.
+#[derive(derive_more::Debug)]
+#[debug("a machine on core {core}")]
 pub struct PinnedMachine<M> {
     /// Which core, from 0.
     pub core: usize,
     /// The machine.
     pub machine: Box<dyn Machine<Message = M>>,
-}
-
-impl<M> fmt::Debug for PinnedMachine<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "a machine on core {}", self.core)
-    }
 }
 
 /// How a process ended.
@@ -79,6 +74,8 @@ pub(crate) struct Shard<M> {
     pub(crate) report: Option<Report>,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("process {number} with {} machines", self.shards.len())]
 pub(crate) struct Process<M> {
     /// Unique in the world, so that events for an earlier process can be dropped.
     pub(crate) number: u64,
@@ -87,12 +84,6 @@ pub(crate) struct Process<M> {
     pub(crate) lanes: Lanes<M>,
     /// An armed crash, and the number of effects that execute before it.
     pub(crate) effects_before_crash: Option<(u64, Crash)>,
-}
-
-impl<M> fmt::Debug for Process<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "process {} with {} machines", self.number, self.shards.len())
-    }
 }
 
 impl<M> Process<M> {

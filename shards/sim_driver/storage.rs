@@ -1,7 +1,6 @@
 //! Executes one node's file effects with random latencies and errors, in order for each file.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -71,15 +70,11 @@ struct Recording {
 }
 
 /// See [`crate::World::observe_changes`].
+#[derive(derive_more::Debug)]
+#[debug("an observer")]
 pub(crate) struct ChangeObserver(pub(crate) Box<Observe>);
 
 type Observe = dyn FnMut(&Disk, &FileEffect<Token>) -> Option<Crash>;
-
-impl fmt::Debug for ChangeObserver {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an observer")
-    }
-}
 
 /// A node's disk and its pending operations.
 #[derive(Debug)]

@@ -94,6 +94,8 @@ struct Streams {
 }
 
 /// The simulated nodes, network and clock. `M` is the type of the messages between shards.
+#[derive(derive_more::Debug)]
+#[debug("a world of {} nodes at {now:?}", self.nodes.len())]
 pub struct World<M> {
     now: Instant,
     faults: FaultPlan,
@@ -107,12 +109,6 @@ pub struct World<M> {
     events: VecDeque<WorldEvent>,
     trace: Trace,
     post_observer: Option<Observer<M>>,
-}
-
-impl<M> fmt::Debug for World<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "a world of {} nodes at {:?}", self.nodes.len(), self.now)
-    }
 }
 
 impl<M: fmt::Debug + Send + 'static> World<M> {

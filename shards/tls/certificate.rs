@@ -1,7 +1,6 @@
 //! An X.509 certificate: its names, validity period and key usages.
 
 use std::fmt;
-use std::ops::Deref;
 
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::x509::{X509, X509ExtendedKeyUsage, X509KeyUsage};
@@ -23,9 +22,12 @@ const IP_ADDRESS: Tag = Tag { tag_class: TagClass::ContextSpecific, tag_number: 
 const MALFORMED: &str = "malformed certificate";
 
 /// A parsed certificate. It displays as its escaped subject.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug, derive_more::Display, derive_more::Deref)]
+#[debug("{self}")]
+#[display("the certificate {}", self.subject().quoted())]
 pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,
+    #[deref]
     x509: X509,
     fields: Fields,
     /// The first and the last second of its validity.
@@ -202,26 +204,6 @@ impl Certificate {
     fn extension(&self, oid: &[u64]) -> Option<&[u8]> {
         let found = self.fields.extensions.iter().find(|(id, _)| id.components() == oid);
         found.map(|(_, value)| value.as_slice())
-    }
-}
-
-impl Deref for Certificate {
-    type Target = X509;
-
-    fn deref(&self) -> &X509 {
-        &self.x509
-    }
-}
-
-impl fmt::Display for Certificate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "the certificate {}", self.subject().quoted())
-    }
-}
-
-impl fmt::Debug for Certificate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, formatter)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The loaded TLS settings of one listener (`SslFactory`).
 
-use std::fmt;
 use std::sync::Arc;
 
 use io_api::TlsListener;
@@ -26,6 +25,8 @@ use crate::verifier::Verifier;
 
 /// Creates the sessions of a listener. They are never resumed, so each verifies its peer against
 /// the current trust store.
+#[derive(derive_more::Debug)]
+#[debug("Context {{ listener: {listener:?}, .. }}")]
 pub struct Context {
     listener: TlsListener,
     identity: Option<Identity>,
@@ -282,12 +283,6 @@ impl Context {
 
     fn leaf(&self) -> Option<&Certificate> {
         self.identity.as_ref().map(|identity| &identity.leaf)
-    }
-}
-
-impl fmt::Debug for Context {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Context").field("listener", &self.listener).finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Gives `ureq` this crate's TLS configuration. Its own connector cannot take a verifier.
 
-use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
@@ -44,6 +43,8 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
 }
 
 /// A connection of [`TlsConnector`].
+#[derive(derive_more::Debug)]
+#[debug("TlsTransport")]
 pub struct TlsTransport {
     stream: StreamOwned<ClientConnection, TransportAdapter>,
     buffers: LazyBuffers,
@@ -73,12 +74,6 @@ impl Transport for TlsTransport {
 
     fn is_tls(&self) -> bool {
         true
-    }
-}
-
-impl fmt::Debug for TlsTransport {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("TlsTransport").finish_non_exhaustive()
     }
 }
 

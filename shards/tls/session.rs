@@ -1,6 +1,5 @@
 //! One TLS connection, on buffers that belong to the caller.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -22,6 +21,8 @@ const OUTPUT_BYTES_MAX: usize = 128 << 10;
 pub(crate) const KEY_BYTES_MAX: u64 = 120 << 30;
 
 /// The state of one side. After an error, only [`Session::take_output`] may be called.
+#[derive(derive_more::Debug)]
+#[debug("Session")]
 pub struct Session {
     connection: Connection,
     rules: Option<Arc<MappingRules>>,
@@ -191,12 +192,6 @@ impl Session {
             Error::AlertReceived(alert) => SessionError::Alert(alert),
             _ => SessionError::Protocol(error),
         }
-    }
-}
-
-impl fmt::Debug for Session {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Session").finish_non_exhaustive()
     }
 }
 

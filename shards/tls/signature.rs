@@ -1,7 +1,5 @@
 //! Makes and verifies the signatures of a handshake.
 
-use std::fmt;
-
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
@@ -149,7 +147,8 @@ impl sign::SigningKey for SigningKey {
     }
 }
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{}", self.1.name)]
 struct KeySigner(PKey<Private>, Scheme);
 
 impl sign::Signer for KeySigner {
@@ -159,11 +158,5 @@ impl sign::Signer for KeySigner {
 
     fn scheme(&self) -> SignatureScheme {
         self.1.id
-    }
-}
-
-impl fmt::Debug for KeySigner {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.1.name)
     }
 }

@@ -1,6 +1,5 @@
 //! Startup checks of the kernel's features and the process's resource limits.
 
-use std::fmt;
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -41,14 +40,9 @@ pub struct Probe {
 }
 
 /// No backend is usable. Each message gives a cause and its remedy.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, derive_more::Display)]
+#[display("{}", self.0.join(" "))]
 pub struct BackendUnavailable(pub Vec<String>);
-
-impl fmt::Display for BackendUnavailable {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0.join(" "))
-    }
-}
 
 /// Tries the wanted backend; without one, io_uring and then epoll. The node is to have `rings`
 /// rings. It changes nothing.

@@ -6,7 +6,6 @@ mod glommio;
 mod native;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::pin;
@@ -28,7 +27,8 @@ const OPERATIONS_MAX: usize = 3_000_000;
 const ACCEPTS_MAX: usize = 128;
 
 /// The kernel interface that performs a ring's operations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum Backend {
     /// io_uring.
     IoUring,
@@ -40,6 +40,8 @@ pub enum Backend {
 
 /// One thread's operations and completions. `U` is the user data that identifies an operation. A
 /// ring must be created, used and dropped on the same thread.
+#[derive(derive_more::Debug)]
+#[debug("Ring {{ in_flight: {:?}, .. }}", self.in_flight())]
 pub struct Ring<U: Copy>(Inner<U>);
 
 enum Inner<U: Copy> {
@@ -103,12 +105,6 @@ impl Backend {
     /// The backend with this [name](Self::name).
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|backend| backend.name() == name)
-    }
-}
-
-impl fmt::Display for Backend {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name())
     }
 }
 
@@ -282,12 +278,6 @@ impl<U: Copy> Ring<U> {
             Inner::Native(ring) => ring.submit(),
             _ => Ok(()),
         }
-    }
-}
-
-impl<U: Copy> fmt::Debug for Ring<U> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Ring").field("in_flight", &self.in_flight()).finish()
     }
 }
 

@@ -1,6 +1,5 @@
 //! The planner's input and output.
 
-use std::fmt;
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, TopicPartition};
@@ -192,61 +191,45 @@ impl Move {
 }
 
 /// Why no plan exists.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[allow(missing_docs)] // The messages explain the fields.
 pub enum Refusal {
     /// A broker to drain is not registered and has no replicas.
+    #[display("broker {_0} does not exist")]
     UnknownBroker(NodeId),
     /// This broker has no rack, unlike others.
+    #[display(
+        "broker {_0} has no broker.rack although others have one, so it cannot receive replicas"
+    )]
     MissingRack(NodeId),
     /// The partition must change, but has no leader.
+    #[display("cannot reassign {_0}: the partition has no leader")]
     Offline(TopicPartition),
     /// The partition must move, but is [confined](Partition::is_confined).
+    #[display(
+        "{_0} has fewer replicas than min.insync.replicas, so it would refuse acks=all \
+         during a move"
+    )]
     Confined(TopicPartition),
     /// Fewer brokers can hold the partition than it needs.
+    #[display(
+        "topic {:?}: cannot place {replicas} replica{} on {brokers} broker{}",
+ partition.topic, plural(*replicas), plural(*brokers)
+    )]
     TooFewBrokers { partition: TopicPartition, replicas: usize, brokers: usize },
     /// The partition's replicas would be concentrated in fewer racks.
+    #[display("the remaining brokers cannot keep {partition} spread over {racks} racks")]
     TooFewRacks { partition: TopicPartition, racks: usize },
     /// No broker that could take a replica has room for it.
+    #[display(
+        "no eligible broker has room for {partition} ({size_bytes} bytes) without filling a disk \
+         beyond {disk_percent_max}%"
+    )]
     NoSpace { partition: TopicPartition, size_bytes: u64, disk_percent_max: u8 },
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plural = |count: &usize| if *count == 1 { "" } else { "s" };
-        match self {
-            Self::UnknownBroker(id) => write!(out, "broker {id} does not exist"),
-            Self::MissingRack(id) => write!(
-                out,
-                "broker {id} has no broker.rack although others have one, so it cannot receive \
-                 replicas"
-            ),
-            Self::Offline(name) => {
-                write!(out, "cannot reassign {name}: the partition has no leader")
-            }
-            Self::Confined(name) => write!(
-                out,
-                "{name} has fewer replicas than min.insync.replicas, so it would refuse acks=all \
-                 during a move"
-            ),
-            Self::TooFewBrokers { partition, replicas, brokers } => write!(
-                out,
-                "topic {:?}: cannot place {replicas} replica{} on {brokers} broker{}",
-                partition.topic,
-                plural(replicas),
-                plural(brokers)
-            ),
-            Self::TooFewRacks { partition, racks } => write!(
-                out,
-                "the remaining brokers cannot keep {partition} spread over {racks} racks"
-            ),
-            Self::NoSpace { partition, size_bytes, disk_percent_max } => write!(
-                out,
-                "no eligible broker has room for {partition} ({size_bytes} bytes) without \
-                 filling a disk beyond {disk_percent_max}%"
-            ),
-        }
-    }
-}
-
 impl std::error::Error for Refusal {}
+
+fn plural(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}

@@ -79,7 +79,11 @@ impl ProducerEpoch {
 }
 
 /// Kafka's `Uuid`: 128 bits, displayed as 22 characters of unpadded base64url.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Debug, derive_more::Display,
+)]
+#[debug("{self}")]
+#[display("{}", URL_SAFE_NO_PAD.encode(self.0))]
 pub struct Uuid(pub [u8; 16]);
 
 /// A derived implementation would hash a slice and its length.
@@ -118,18 +122,6 @@ impl Uuid {
     }
 }
 
-impl fmt::Display for Uuid {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&URL_SAFE_NO_PAD.encode(self.0))
-    }
-}
-
-impl fmt::Debug for Uuid {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, formatter)
-    }
-}
-
 /// A string that is not a valid [`Uuid`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not 16 bytes in unpadded base64url")]
@@ -147,19 +139,14 @@ impl FromStr for Uuid {
 }
 
 /// A partition by the name of its topic. Cheap to clone: the name is shared.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+// `topic-3`, which is also the name of the partition directory.
+#[display("{topic}-{partition}")]
 pub struct TopicPartition {
     /// The name of the topic.
     pub topic: Arc<str>,
     /// The partition index.
     pub partition: PartitionIndex,
-}
-
-impl fmt::Display for TopicPartition {
-    /// `topic-3`, which is also the name of the partition directory.
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}-{}", self.topic, self.partition)
-    }
 }
 
 #[cfg(test)]

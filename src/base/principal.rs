@@ -1,14 +1,13 @@
 //! The identity of a client.
 
-use std::fmt;
-
 use crate::wire::{Str, static_str};
 
 /// The logger of authorization decisions and failed logins.
 pub const AUDIT_LOGGER: &str = "audit";
 
 /// An authenticated identity (`KafkaPrincipal`), displayed as `User:alice`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{kind}:{name}")]
 pub struct Principal {
     /// Its type: [`Principal::USER`] for every connection.
     pub kind: Str,
@@ -40,11 +39,5 @@ impl Principal {
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
         Some(Self { kind: Str::from(kind), ..Self::user(name) })
-    }
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.kind, self.name)
     }
 }

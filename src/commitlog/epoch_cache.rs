@@ -9,7 +9,6 @@
 //! keeps the old one, because Kafka would not restore its epochs. A replicated log records its
 //! start in the same way, to distinguish its own deletions from missing files.
 
-use std::ops::Deref;
 use std::path::Path;
 
 use base::{LeaderEpoch, Offset};
@@ -22,8 +21,9 @@ use crate::names;
 use crate::step::{LogEffects, LogStep, Step};
 
 /// Dereferences to the epochs, which change only through the cache.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, derive_more::Deref)]
 pub(crate) struct EpochCache {
+    #[deref]
     epochs: Epochs,
     /// The text that was last read or written.
     text: Bytes,
@@ -218,14 +218,6 @@ impl EpochCache {
     /// Forgets the write in flight. [`Self::unpersisted_from`] still limits the last checkpoint.
     pub(crate) fn abandon(&mut self) {
         (self.in_flight, self.fallback) = (None, Fallback::Unneeded);
-    }
-}
-
-impl Deref for EpochCache {
-    type Target = Epochs;
-
-    fn deref(&self) -> &Epochs {
-        &self.epochs
     }
 }
 

@@ -464,7 +464,9 @@ impl Log {
 type Handled = Result<(), Failure>;
 
 /// An error that ends the log.
+#[derive(derive_more::From)]
 enum Failure {
+    #[from]
     Io(IoError),
     NotClosed(IoError),
 }
@@ -475,11 +477,5 @@ impl Failure {
             Self::Io(cause) => LogEvent::Failed { cause },
             Self::NotClosed(cause) => LogEvent::NotClosed { cause },
         }
-    }
-}
-
-impl From<IoError> for Failure {
-    fn from(cause: IoError) -> Self {
-        Self::Io(cause)
     }
 }

@@ -3,7 +3,6 @@
 //! The function requests effects through [`Files`]. Its owner submits them like those of any state
 //! machine, and polls the function once for each outcome, so nothing needs to be woken.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -23,6 +22,8 @@ use crate::atomic_file::AtomicFile;
 pub(crate) type Group = Vec<FileEffect<()>>;
 
 /// The owner's side of a running function that returns `R`. Its effects carry tokens of type `T`.
+#[derive(derive_more::Debug)]
+#[debug("Procedure {{ in_flight: {:?}, .. }}", self.files.in_flight())]
 pub struct Procedure<T, R> {
     future: Pin<Box<dyn Future<Output = R> + Send>>,
     files: Files,
@@ -103,12 +104,6 @@ impl<T, R> Procedure<T, R> {
         let Poll::Ready(result) = polled else { return None };
         debug_assert_eq!(self.files.in_flight(), 0, "no effect outlasts its procedure");
         Some(result)
-    }
-}
-
-impl<T, R> fmt::Debug for Procedure<T, R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Procedure").field("in_flight", &self.files.in_flight()).finish()
     }
 }
 

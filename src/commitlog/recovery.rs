@@ -189,8 +189,9 @@ struct Last {
 }
 
 /// Why an attempt ends without opening the log.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 enum Stop {
+    #[from]
     Io(IoError),
     /// The log has files that must not be changed.
     Unreadable(String),
@@ -199,12 +200,6 @@ enum Stop {
     /// A wrong batch header has misled the indexes, the epochs and the producers. The next attempt
     /// builds them again.
     StartOver,
-}
-
-impl From<IoError> for Stop {
-    fn from(cause: IoError) -> Self {
-        Self::Io(cause)
-    }
 }
 
 /// The state with which a log opens.

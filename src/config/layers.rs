@@ -15,7 +15,9 @@ use crate::topic::TopicValues;
 use crate::value;
 
 /// The static and dynamic configs, and the effective configuration.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// Omits the raw values, which may be passwords.
+#[debug("Layers {{ current: {current:?}, .. }}")]
 pub struct Layers {
     file: Pairs,
     cluster: Pairs,
@@ -24,13 +26,6 @@ pub struct Layers {
     policies: Policies,
     /// The file's advertised and controller listeners, which no dynamic config changes.
     fixed_listeners: Vec<(String, SecurityProtocol)>,
-}
-
-/// Omits the raw values, which may be passwords.
-impl std::fmt::Debug for Layers {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Layers").field("current", &self.current).finish_non_exhaustive()
-    }
 }
 
 impl Layers {

@@ -6,23 +6,15 @@ use crate::properties::Pairs;
 use crate::value::{self, Value};
 
 /// Every key of a broker with its value.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// Omits the values, which may be passwords.
+#[debug("Settings {{ keys: {:?}, .. }}", self.originals.keys())]
 pub struct Settings {
     originals: Pairs,
     /// In the order of [`key::BROKER`].
     values: Vec<Value>,
     /// In the order of [`key::CORELANE`].
     corelane: Vec<Value>,
-}
-
-/// Omits the values, which may be passwords.
-impl std::fmt::Debug for Settings {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("Settings")
-            .field("keys", &self.originals.keys())
-            .finish_non_exhaustive()
-    }
 }
 
 impl Settings {

@@ -28,14 +28,9 @@ pub enum Access {
 }
 
 /// The hash of `username:password`. Comparing hashes does not reveal the length.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Credentials")]
 pub struct Credentials(Vec<u8>);
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Credentials")
-    }
-}
 
 impl Access {
     pub(crate) fn password(username: &str, password: &str) -> Self {

@@ -10,6 +10,9 @@ use crate::access::Access;
 const PASSWORD: &str = "corelane.admin.password";
 
 /// The admin listener of a node.
+#[derive(derive_more::Debug)]
+// Omits the TLS properties, which include passwords.
+#[debug("Settings {{ address: {address:?}, .. }}")]
 pub struct Settings {
     /// Where it listens. An empty host is every interface.
     pub address: HostPort,
@@ -82,13 +85,6 @@ impl Settings {
             ),
             Access::Password(_) | Access::Local => None,
         }
-    }
-}
-
-/// Omits the TLS properties, which include passwords.
-impl std::fmt::Debug for Settings {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Settings").field("address", &self.address).finish_non_exhaustive()
     }
 }
 

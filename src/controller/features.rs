@@ -1,7 +1,5 @@
 //! UpdateFeatures (`FeatureControlManager`).
 
-use std::fmt;
-
 use base::SortedMap;
 use metadata::{
     Feature, Image, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, Resource, ResourceType,
@@ -29,17 +27,13 @@ enum UpgradeType {
 }
 
 /// Access to `kraft.version`, which Raft stores in control records.
+#[derive(derive_more::Debug)]
+#[debug("QuorumVersion {{ level: {level:?}, .. }}")]
 pub struct QuorumVersion<'a> {
     /// The current level.
     pub level: i16,
     /// Upgrades to a level, or only validates the upgrade if the flag is true.
     pub raise: &'a mut dyn FnMut(i16, bool) -> Result<(), ApiError>,
-}
-
-impl fmt::Debug for QuorumVersion<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("QuorumVersion").field("level", &self.level).finish_non_exhaustive()
-    }
 }
 
 /// Handles UpdateFeatures. One invalid update fails all of them.

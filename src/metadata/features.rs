@@ -1,7 +1,5 @@
 //! The supported feature levels, and the capabilities of each metadata.version.
 
-use std::fmt;
-
 use base::CompactSort;
 
 use crate::VersionRange;
@@ -10,7 +8,8 @@ use crate::VersionRange;
 pub const METADATA_VERSION: &str = "metadata.version";
 
 /// One metadata.version (`MetadataVersion`), which decides the records that are written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", self.name())]
 pub struct MetadataVersion(i16);
 
 /// Each level's name, from [`MetadataVersion::MINIMUM`] on, and whether it changed a record format.
@@ -163,12 +162,6 @@ impl MetadataVersion {
     /// Whether shrinking the ISR must raise the leader epoch (KAFKA-15021).
     pub fn bumps_epoch_on_isr_shrink(self) -> bool {
         self.0 < 12
-    }
-}
-
-impl fmt::Display for MetadataVersion {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name())
     }
 }
 

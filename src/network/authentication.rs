@@ -1,7 +1,6 @@
 //! Runs the SASL sessions of a server's connections: their order, deadlines and audit log.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
 use acl::AuditLog;
@@ -43,7 +42,9 @@ enum Task {
 }
 
 /// A connection has at most one task besides its timeout, because it is not polled meanwhile.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+// Omits the frames, which hold passwords.
+#[debug("Authenticator {{ logins: {:?}, .. }}", self.timeouts.len())]
 pub(crate) struct Authenticator {
     setup: NodeSasl,
     queue: VecDeque<(Token, Task)>,
@@ -182,13 +183,6 @@ impl Authenticator {
             }
         }
         Next::Poll
-    }
-}
-
-/// Omits the frames, which hold passwords.
-impl fmt::Debug for Authenticator {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Authenticator").field("logins", &self.timeouts.len()).finish()
     }
 }
 

@@ -29,22 +29,14 @@ pub enum FrameError {
 /// an unfinished rest is copied, into a buffer that grows with the bytes that came unless the
 /// memory budget covers the length that was claimed.
 /// An idle connection holds nothing.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+// Omits the bytes, which may be passwords.
+#[debug("Frames {{ held_bytes: {:?}, .. }}", self.held_bytes())]
 pub struct Frames {
     /// The unfinished frame, with its length in front.
     rest: BytesMut,
     /// The input that follows `rest`, still in the receive buffer.
     fresh: Bytes,
-}
-
-/// Omits the bytes, which may be passwords.
-impl std::fmt::Debug for Frames {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("Frames")
-            .field("held_bytes", &self.held_bytes())
-            .finish_non_exhaustive()
-    }
 }
 
 impl Frames {

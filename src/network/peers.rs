@@ -130,6 +130,8 @@ pub enum PeerEvent<P, T> {
 }
 
 /// A request that is encoded once the version has been negotiated.
+#[derive(derive_more::Debug)]
+#[debug("PeerRequest({api_key:?})")]
 pub struct PeerRequest {
     api_key: ApiKey,
     encode: Box<Encode>,
@@ -169,12 +171,6 @@ impl PeerRequest {
     ) -> Result<(i16, Bytes), PeerError> {
         let version = versions.highest_common(self.api_key).ok_or(PeerError::Unsupported)?;
         Ok((version, (self.encode)(versions, correlation_id, client_id, version)?))
-    }
-}
-
-impl Debug for PeerRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("PeerRequest").field(&self.api_key).finish()
     }
 }
 

@@ -80,6 +80,8 @@ pub enum Role {
 pub type Build = Box<dyn FnOnce() -> Box<dyn Machine<Message = Message>> + Send>;
 
 /// One machine of a node.
+#[derive(derive_more::Debug)]
+#[debug("{role:?} machine {shard}")]
 pub struct NodeMachine {
     /// Ids are consecutive from 0, and the quorum shard has the last.
     pub shard: ShardId,
@@ -87,12 +89,6 @@ pub struct NodeMachine {
     pub role: Role,
     /// The machine's constructor.
     pub build: Build,
-}
-
-impl std::fmt::Debug for NodeMachine {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{:?} machine {}", self.role, self.shard)
-    }
 }
 
 /// The machines of a node, in order of their ids.

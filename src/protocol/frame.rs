@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::fmt;
 
 use base::wire::{DecodeError, EncodeError, Encoded, Message, Reader, Str, Writer};
 use bytes::Bytes;
@@ -38,18 +37,13 @@ pub struct RequestFrame {
 }
 
 /// The result of [`RequestFrame::prepare`]. A clone of the frame decodes its body again.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("..")]
 struct Prepared(Cell<Option<Box<dyn Any + Send>>>);
 
 impl Clone for Prepared {
     fn clone(&self) -> Self {
         Self::default()
-    }
-}
-
-impl fmt::Debug for Prepared {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("..")
     }
 }
 

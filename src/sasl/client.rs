@@ -1,7 +1,5 @@
 //! One authentication or re-authentication of an outbound connection.
 
-use std::fmt;
-
 use base::Duration;
 use bytes::Bytes;
 use protocol::{
@@ -17,6 +15,8 @@ const VERSION: i16 = 1;
 const CORRELATION_ID: i32 = i32::MAX;
 
 /// Produces the requests of a login. After an error, close the connection.
+#[derive(derive_more::Debug)]
+#[debug("ClientLogin({mechanism:?})")]
 pub struct ClientLogin {
     mechanism: &'static str,
     client_id: Str,
@@ -88,12 +88,6 @@ impl ClientLogin {
     fn send<R: Request>(&self, request: &R) -> Result<LoginStep, String> {
         let frame = encode_request(CORRELATION_ID, Some(self.client_id.clone()), VERSION, request);
         Ok(LoginStep::Send(frame.map_err(|error| error.to_string())?.into_bytes()))
-    }
-}
-
-impl fmt::Debug for ClientLogin {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("ClientLogin").field(&self.mechanism).finish()
     }
 }
 

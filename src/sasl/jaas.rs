@@ -1,11 +1,10 @@
 //! JAAS login configuration. Errors give a line number and never quote the text.
 
-use std::fmt;
-
 use base::SortedMap;
 
 /// One login module entry.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("Module({class:?})")]
 pub struct Module {
     /// Its Java class.
     pub class: String,
@@ -27,12 +26,6 @@ impl Module {
     /// The options with a prefix, which is removed.
     pub fn prefixed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.options.iter().filter_map(move |(key, it)| Some((key.strip_prefix(prefix)?, &**it)))
-    }
-}
-
-impl fmt::Debug for Module {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Module").field(&self.class).finish()
     }
 }
 

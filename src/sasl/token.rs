@@ -1,6 +1,5 @@
 //! The secrets of delegation tokens (KIP-48), which are derived and never stored.
 
-use std::fmt;
 use std::sync::Arc;
 
 use base::SortedMap;
@@ -37,7 +36,8 @@ impl TokenKey {
 
 /// The SCRAM credentials of tokens, cached because deriving one takes milliseconds. An entry does
 /// not imply that its token is still valid.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("TokenCredentials({:?})", self.0.len())]
 pub struct TokenCredentials(SortedMap<ScramUser, Arc<ScramCredential>>);
 
 impl TokenCredentials {
@@ -56,11 +56,5 @@ impl TokenCredentials {
             // A salt need only be unique, as the id is.
             Arc::new(mechanism.credential(password.as_bytes(), token_id.as_bytes()))
         }))
-    }
-}
-
-impl fmt::Debug for TokenCredentials {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("TokenCredentials").field(&self.0.len()).finish()
     }
 }

@@ -1,6 +1,5 @@
 //! What the metadata topic says about one remote segment (`RemoteLogSegmentMetadata`).
 
-use std::fmt;
 use std::sync::Arc;
 
 use base::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
@@ -11,7 +10,8 @@ use io_api::SegmentDescription;
 pub type Key = (TopicId, PartitionIndex);
 
 /// A partition as the records and the objects name it (`TopicIdPartition`).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}-{partition}", self.topic.escape_debug())]
 pub struct PartitionId {
     /// The topic's name.
     pub topic: Arc<str>,
@@ -25,12 +25,6 @@ impl PartitionId {
     /// Its key.
     pub fn key(&self) -> Key {
         (self.topic_id, self.partition)
-    }
-}
-
-impl fmt::Display for PartitionId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}-{}", self.topic.escape_debug(), self.partition)
     }
 }
 

@@ -16,7 +16,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How to connect to brokers. The default is PLAINTEXT.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("{}", self.protocol())]
 pub struct ClientSettings {
     tls: Option<Arc<ClientConfig>>,
     sasl: Option<Arc<dyn ClientMechanism>>,
@@ -120,12 +121,6 @@ impl ClientSettings {
         socket.set_read_timeout(Some(self.timeout()))?;
         socket.set_write_timeout(Some(self.timeout()))?;
         Ok(socket)
-    }
-}
-
-impl std::fmt::Debug for ClientSettings {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.protocol())
     }
 }
 

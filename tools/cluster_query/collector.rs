@@ -19,6 +19,8 @@ const FIRST_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 const WAITING_READERS_MAX: usize = 12;
 
 /// Queries the brokers on demand. Their load does not depend on the number of readers.
+#[derive(derive_more::Debug)]
+#[debug("Collector")]
 pub struct Collector {
     targets: Box<dyn Fn() -> Vec<Target> + Send + Sync>,
     state: Mutex<State>,
@@ -90,11 +92,5 @@ impl Collector {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
-    }
-}
-
-impl std::fmt::Debug for Collector {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Collector").finish_non_exhaustive()
     }
 }

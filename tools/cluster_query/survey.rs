@@ -20,7 +20,8 @@ pub const BROKERS_AT_ONCE: usize = 64;
 const TOPIC_SOURCE: i8 = 1;
 
 /// What a survey reads besides the inputs of the health model.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("Scope")]
 pub struct Scope<'a> {
     /// [`Quorum::describe`] or [`Quorum::confirm`]. By default the quorum is not examined.
     pub quorum: Option<fn(&mut Session) -> Result<Quorum>>,
@@ -157,12 +158,6 @@ impl Survey {
 impl Default for Scope<'_> {
     fn default() -> Self {
         Self { quorum: None, logs: None, config_keys: Some(&[]), topics: &|_| false }
-    }
-}
-
-impl std::fmt::Debug for Scope<'_> {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Scope").finish_non_exhaustive()
     }
 }
 

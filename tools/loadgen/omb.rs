@@ -40,7 +40,8 @@ pub(crate) struct Options {
 }
 
 /// What the files ask for.
-#[derive(Default)]
+#[derive(Default, derive_more::Display)]
+#[display("{}", Vec::from_iter(self.flags.iter().map(Flag::to_string)).join(" "))]
 pub(crate) struct Translation {
     pub(crate) flags: Vec<Flag>,
     /// `bootstrap.servers` and the security properties of the driver.
@@ -124,12 +125,6 @@ impl Translation {
         }
         let settings = ClientSettings::from_user_properties(&self.connection, notify)?;
         Ok(Target { bootstrap, settings })
-    }
-}
-
-impl Display for Translation {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&Vec::from_iter(self.flags.iter().map(Flag::to_string)).join(" "))
     }
 }
 

@@ -3,7 +3,6 @@
 //! `object_store` renews them at least four minutes before they expire, and fails every request
 //! if that fails.
 
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,8 @@ const VALIDITY_MIN: Duration = Duration::from_secs(240);
 /// A failing renewal delays every request, so it is repeated only this often.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(30);
 
+#[derive(derive_more::Debug)]
+#[debug("{provider:?}")]
 pub(super) struct CredentialFallback<T> {
     provider: Provider<T>,
     last: Mutex<Option<Last<T>>>,
@@ -66,12 +67,6 @@ impl<T: Send + Sync> CredentialProvider for CredentialFallback<T> {
             }
             (Err(error), None) => Err(error),
         }
-    }
-}
-
-impl<T> fmt::Debug for CredentialFallback<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.provider.fmt(formatter)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Credentials in a file that another process renews.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -10,6 +9,8 @@ use object_store::CredentialProvider;
 type Parse<T> = Box<dyn Fn(&[u8]) -> Option<T> + Send + Sync>;
 
 /// Reads the file for each request. While it is missing or incomplete, the last content applies.
+#[derive(derive_more::Debug)]
+#[debug("CredentialFile({})", self.path.display())]
 pub(super) struct CredentialFile<T> {
     path: PathBuf,
     parse: Parse<T>,
@@ -42,10 +43,4 @@ impl<T: Send + Sync> CredentialProvider for CredentialFile<T> {
 /// The content as UTF-8.
 fn read(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(text_file::decode_lossy(&std::fs::read(path)?).into_bytes())
-}
-
-impl<T> fmt::Debug for CredentialFile<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "CredentialFile({})", self.path.display())
-    }
 }

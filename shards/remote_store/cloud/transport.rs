@@ -52,7 +52,8 @@ pub(super) trait Resign: Send + Sync {
 
 type Response = http::Response<Vec<u8>>;
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Transport({endpoint})")]
 pub(super) struct Transport {
     direct: Agent,
     /// For the store and for HTTPS. A machine's metadata service is never behind the proxy.
@@ -204,12 +205,6 @@ impl HttpService for Transport {
             };
             HttpError::new_boxed(kind, format!("{server}: {cause}{hint}").into())
         })
-    }
-}
-
-impl std::fmt::Debug for Transport {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Transport({})", self.endpoint)
     }
 }
 

@@ -1,28 +1,33 @@
 //! Why a move does not advance. The commands, the controller and the console share this rule.
 
-use std::fmt;
-
 use base::{Duration, NodeId, TopicPartition};
 
 /// A move is stalled if its backlog has not shrunk for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a move does not advance, or cannot begin.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Stall {
     /// There is no leader to copy from.
+    #[display("the partition has no leader")]
     NoLeader,
     /// A broker that must catch up is fenced or unregistered.
+    #[display("broker {_0} is down")]
     BrokerDown(NodeId),
     /// A broker has no room for the rest of the copy.
+    #[display("broker {_0} has too little disk space")]
     DiskFull(NodeId),
     /// A broker copies no faster than the partition grows.
+    #[display("broker {_0} is not catching up; the throttle may be below the write rate")]
     NotCatchingUp(NodeId),
     /// No move begins while this partition is below its minimum ISR.
+    #[display("{_0} is below its minimum ISR")]
     BelowMinIsr(TopicPartition),
 }
 
 /// What is known about one move.
+#[derive(derive_more::Debug)]
+#[debug("MoveFacts {{ awaited: {awaited:?}, .. }}")]
 pub struct MoveFacts<'a> {
     /// The partition's leader, or [`NodeId::NONE`].
     pub leader: NodeId,
@@ -50,12 +55,6 @@ impl MoveFacts<'_> {
     }
 }
 
-impl fmt::Debug for MoveFacts<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("MoveFacts").field("awaited", &self.awaited).finish_non_exhaustive()
-    }
-}
-
 impl Stall {
     /// The first reason that applies to a move.
     pub fn of(facts: &MoveFacts<'_>) -> Option<Self> {
@@ -77,21 +76,6 @@ impl Stall {
             Self::DiskFull(_) => "disk_full",
             Self::NotCatchingUp(_) => "not_catching_up",
             Self::BelowMinIsr(_) => "below_min_isr",
-        }
-    }
-}
-
-impl fmt::Display for Stall {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoLeader => formatter.write_str("the partition has no leader"),
-            Self::BrokerDown(id) => write!(formatter, "broker {id} is down"),
-            Self::DiskFull(id) => write!(formatter, "broker {id} has too little disk space"),
-            Self::NotCatchingUp(id) => write!(
-                formatter,
-                "broker {id} is not catching up; the throttle may be below the write rate"
-            ),
-            Self::BelowMinIsr(name) => write!(formatter, "{name} is below its minimum ISR"),
         }
     }
 }

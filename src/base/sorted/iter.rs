@@ -79,6 +79,8 @@ macro_rules! clone {
 clone!(Iter, Keys, Values);
 
 /// The entries whose keys are within two bounds.
+#[derive(derive_more::Debug)]
+#[debug("Range")]
 pub struct Range<'a, K, V>(pub(super) Borrowed<'a, (K, V)>);
 
 impl<'a, K, V> Iterator for Range<'a, K, V> {
@@ -92,11 +94,5 @@ impl<'a, K, V> Iterator for Range<'a, K, V> {
 impl<K, V> DoubleEndedIterator for Range<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
         self.0.next_back().map(|(key, value)| (key, value))
-    }
-}
-
-impl<K, V> fmt::Debug for Range<'_, K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Range").finish_non_exhaustive()
     }
 }

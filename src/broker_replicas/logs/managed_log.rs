@@ -1,6 +1,5 @@
 //! A log with what the broker adds to it: its location, flush policy and high watermark.
 
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Offset};
@@ -55,7 +54,7 @@ pub(super) struct AckLimit {
 }
 
 /// A current log, a future replica, or a log that is being deleted (`UnifiedLog`).
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref, derive_more::DerefMut)]
 #[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub struct ManagedLog {
     key: PartitionKey,
@@ -69,6 +68,8 @@ pub struct ManagedLog {
     ack_limit: Option<Box<AckLimit>>,
     truncation: Option<Box<CheckpointLimits>>,
     flush: FlushState,
+    #[deref]
+    #[deref_mut]
     log: SteadyLog,
     /// Until this time the log syncs by itself, because it is about to move.
     avoids_journal_until: Instant,
@@ -119,20 +120,6 @@ struct FlushState {
     sync_at: Option<Instant>,
     /// Whether the next flush syncs regardless of the policy.
     is_forced: bool,
-}
-
-impl Deref for ManagedLog {
-    type Target = SteadyLog;
-
-    fn deref(&self) -> &SteadyLog {
-        &self.log
-    }
-}
-
-impl DerefMut for ManagedLog {
-    fn deref_mut(&mut self) -> &mut SteadyLog {
-        &mut self.log
-    }
 }
 
 impl ManagedLog {

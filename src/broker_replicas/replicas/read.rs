@@ -29,17 +29,12 @@ pub(super) struct FetchData {
 }
 
 /// Why a replica does not serve a partition.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, derive_more::From)]
 enum Refusal {
+    #[from]
     Error(ErrorCode),
     /// The consumer is right to ask this replica, but another one has the records that it needs.
     DeadEnd,
-}
-
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Self {
-        Self::Error(code)
-    }
 }
 
 #[derive(Debug)]

@@ -23,6 +23,8 @@ impl From<u128> for KeyHash {
 }
 
 /// Hashes keys one after another. Nearly all arrive in one piece.
+#[derive(derive_more::Debug)]
+#[debug("KeyHasher({whole:?})")]
 pub(crate) struct KeyHasher {
     seed: u64,
     whole: Option<KeyHash>,
@@ -53,12 +55,6 @@ impl KeyHasher {
             // No piece at all is an empty key.
             None => whole.unwrap_or_else(|| KeyHash::of(self.seed, &[])),
         }
-    }
-}
-
-impl std::fmt::Debug for KeyHasher {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "KeyHasher({:?})", self.whole)
     }
 }
 

@@ -1,12 +1,11 @@
 //! A clause that bounds a topic's partitions, its replicas or one of its configs.
 
-use std::fmt;
-
 use crate::key::{self, Key, Rule, Type};
 use crate::value::{self, Value};
 
 /// What is known of a topic. The bounds on anything else are not checked.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, derive_more::Debug)]
+#[debug("TopicState")]
 pub struct TopicState<'a> {
     /// The number of partitions.
     pub partitions: Option<usize>,
@@ -18,7 +17,8 @@ pub struct TopicState<'a> {
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{text}")]
 pub(super) struct Constraint {
     text: String,
     property: Property,
@@ -238,16 +238,4 @@ fn referenced_key(key: &Key, value: &Value) -> Option<&'static Key> {
         ("remote.copy.lag.bytes", Value::Integer(-1)) => "local.retention.bytes",
         _ => return None,
     })
-}
-
-impl fmt::Display for Constraint {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for TopicState<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("TopicState")
-    }
 }

@@ -45,21 +45,12 @@ struct Finding {
 pub(super) struct Findings(Vec<Finding>);
 
 /// The scope of a finding: a part of the cluster, or a node id.
+#[derive(derive_more::From)]
 pub(super) enum Scope {
+    #[from]
     Part(&'static str),
+    #[from]
     Node(i32),
-}
-
-impl From<&'static str> for Scope {
-    fn from(part: &'static str) -> Self {
-        Self::Part(part)
-    }
-}
-
-impl From<i32> for Scope {
-    fn from(id: i32) -> Self {
-        Self::Node(id)
-    }
 }
 
 impl Findings {
