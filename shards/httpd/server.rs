@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response};
 use rustls::{ServerConnection, StreamOwned};
+use smart_default::SmartDefault;
 
 use crate::certificate::ReloadingTls;
 use crate::connections::{Connections, Permit};
@@ -31,27 +32,20 @@ const SHARED_TIMEOUT: Duration = Duration::from_secs(1);
 pub type Handler = Box<dyn Fn(&Request<()>) -> Response<Bytes> + Send + Sync>;
 
 /// What clients may use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, SmartDefault)]
 pub struct Limits {
     /// Open connections, and so threads.
+    #[default(64)]
     pub connections: usize,
     /// The request line and headers.
+    #[default(16 << 10)]
     pub request_bytes: usize,
     /// For receiving a request, including the idle time before it and the TLS handshake.
+    #[default(Duration::from_secs(75))]
     pub request_timeout: Duration,
     /// For sending a response.
+    #[default(Duration::from_secs(30))]
     pub response_timeout: Duration,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            connections: 64,
-            request_bytes: 16 << 10,
-            request_timeout: Duration::from_secs(75),
-            response_timeout: Duration::from_secs(30),
-        }
-    }
 }
 
 struct Server {

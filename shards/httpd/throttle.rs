@@ -5,23 +5,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
+use smart_default::SmartDefault;
 
 /// What costly responses may use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, SmartDefault)]
 pub struct ThrottleLimits {
     /// Requests that wait or are being rendered. Keep it below [`crate::Limits::connections`], or
     /// they can occupy every connection.
+    #[default(32)]
     pub requests: usize,
     /// For a request's turn to be rendered.
+    #[default(Duration::from_secs(10))]
     pub timeout: Duration,
     /// Nothing is rendered while this much is unsent, so one response can exceed it.
+    #[default(256 << 20)]
     pub unsent_bytes: usize,
-}
-
-impl Default for ThrottleLimits {
-    fn default() -> Self {
-        Self { requests: 32, timeout: Duration::from_secs(10), unsent_bytes: 256 << 20 }
-    }
 }
 
 /// Renders responses one at a time, so that clients get at most one CPU between them, and limits

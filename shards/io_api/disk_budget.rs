@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use base::{Burst, Duration, Instant, Locked, SharedRate};
+use smart_default::SmartDefault;
 
 /// A smaller operation is charged as this many bytes, because volumes also limit their operations.
 pub const OPERATION_BYTES_MIN: usize = 64 << 10;
@@ -81,14 +82,8 @@ struct Class {
 }
 
 /// A rate that saves nothing while it is unused, because a burst would fill the disk's queue.
-#[derive(Clone, Debug)]
-struct EvenRate(SharedRate);
-
-impl Default for EvenRate {
-    fn default() -> Self {
-        Self(SharedRate::new(Burst::Saved(Duration::ZERO)))
-    }
-}
+#[derive(Clone, Debug, SmartDefault)]
+struct EvenRate(#[default(SharedRate::new(Burst::Saved(Duration::ZERO)))] SharedRate);
 
 impl DiskBudget {
     /// A handle for one user of a class, such as one compaction.

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use base::{Instant, LogLevels, ShardId, Spares, Token};
+use smart_default::SmartDefault;
 
 use crate::socket::Part;
 use crate::{
@@ -76,17 +77,11 @@ pub enum Effect<M> {
 }
 
 /// The effects that a machine has requested in the current turn.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct Effects<M> {
     list: Vec<Effect<M>>,
     has_failure: bool,
     spare_parts: Spares<Part>,
-}
-
-impl<M> Default for Effects<M> {
-    fn default() -> Self {
-        Self { list: Vec::new(), has_failure: false, spare_parts: Spares::default() }
-    }
 }
 
 impl<M> Effects<M> {

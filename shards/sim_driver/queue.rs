@@ -3,18 +3,13 @@
 use std::collections::BTreeMap;
 
 use base::Instant;
+use smart_default::SmartDefault;
 
 /// Ordered by time, then by insertion, so that ties are deterministic.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(crate) struct Queue<T> {
     entries: BTreeMap<(Instant, u64), T>,
     sequence: u64,
-}
-
-impl<T> Default for Queue<T> {
-    fn default() -> Self {
-        Self { entries: BTreeMap::new(), sequence: 0 }
-    }
 }
 
 impl<T> Queue<T> {

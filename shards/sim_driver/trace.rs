@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 
 use base::Instant;
+use smart_default::SmartDefault;
 
 /// Limits the text of one event, because a message can carry whole record batches.
 const TEXT_BYTES_MAX: usize = 400;
@@ -88,15 +89,10 @@ fn describe(payload: &[u8]) -> String {
 }
 
 /// A hash that is the same on every machine and with every version of the compiler.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 struct Hash {
+    #[default(0x9e37_79b9_7f4a_7c15)]
     state: u64,
-}
-
-impl Default for Hash {
-    fn default() -> Self {
-        Self { state: 0x9e37_79b9_7f4a_7c15 }
-    }
 }
 
 impl Hash {

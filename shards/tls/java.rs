@@ -5,6 +5,7 @@
 use std::fmt;
 
 use config::Pairs;
+use smart_default::SmartDefault;
 
 /// In the order in which they reach the JVM: a later one wins.
 const VARIABLES: [&str; 11] = [
@@ -59,16 +60,12 @@ const KNOWN: [&str; 15] = [
 ];
 
 /// The `-D` options of a node or a tool.
+#[derive(SmartDefault)]
 pub struct SystemProperties {
     options: Pairs,
     /// The file of `-Djava.security.properties`. An error matters only to a user of TLS.
+    #[default(Ok(Pairs::new()))]
     security: Result<Pairs, String>,
-}
-
-impl Default for SystemProperties {
-    fn default() -> Self {
-        Self { options: Pairs::new(), security: Ok(Pairs::new()) }
-    }
 }
 
 impl SystemProperties {

@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, SortedSet, TopicPartition};
+use smart_default::SmartDefault;
 
 use crate::Space;
 use running::{Outcome, Running};
@@ -120,28 +121,21 @@ fn is_full(space: &Space) -> bool {
 }
 
 /// How much may move at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 pub struct Limits {
     /// The partitions that are being copied.
+    #[default(20)]
     pub moves_max: usize,
     /// Those of them that one broker receives.
+    #[default(5)]
     pub moves_per_broker_max: usize,
     /// The throttle of each broker, in each direction. A rate that an operator has set stays.
+    #[default(50 << 20)]
     pub bytes_per_second: u64,
     /// The plan's limit. Disks keep filling, so a move waits only if it would take more than half
     /// of the space above that.
+    #[default(100)]
     pub disk_percent_max: u8,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            moves_max: 20,
-            moves_per_broker_max: 5,
-            bytes_per_second: 50 << 20,
-            disk_percent_max: 100,
-        }
-    }
 }
 
 /// The state of an execution after its last step.

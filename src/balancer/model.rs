@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, TopicPartition};
+use smart_default::SmartDefault;
 
 /// The brokers and all partitions, including those that must stay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,7 +91,7 @@ pub struct Replica {
 }
 
 /// What a plan must achieve, besides each [`Topic::replication_factor`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault)]
 pub struct Goals {
     /// Brokers that must end without replicas.
     pub drain: Vec<NodeId>,
@@ -102,6 +103,7 @@ pub struct Goals {
     /// that must move do.
     pub balance: bool,
     /// Also even out bytes, with the replicas that may move.
+    #[default(true)]
     pub balance_bytes: bool,
     /// Even out the preferred leaders without `balance` too, which copies nothing.
     pub balance_leaders: bool,
@@ -114,31 +116,14 @@ pub struct Goals {
     /// Whether replicas may move between the directories of one broker.
     pub move_directories: bool,
     /// No move fills a volume beyond this, even before any old replica is deleted.
+    #[default(85)]
     pub disk_percent_max: u8,
     /// Bytes are even within this distance of the mean.
+    #[default(10)]
     pub tolerance_percent: u8,
     /// Bytes are also even within this distance, so that a nearly empty cluster is left alone.
+    #[default(16 << 20)]
     pub tolerance_bytes: u64,
-}
-
-impl Default for Goals {
-    fn default() -> Self {
-        Self {
-            drain: Vec::new(),
-            repair: Vec::new(),
-            drain_cordoned: false,
-            balance: false,
-            balance_bytes: true,
-            balance_leaders: false,
-            relieve_above_percent: None,
-            is_best_effort: false,
-            may_merge_racks: false,
-            move_directories: false,
-            disk_percent_max: 85,
-            tolerance_percent: 10,
-            tolerance_bytes: 16 << 20,
-        }
-    }
 }
 
 /// Moves that are safe in any order.

@@ -3,11 +3,13 @@
 use std::hash::Hash;
 use std::ops::Index;
 
+use smart_default::SmartDefault;
+
 use crate::hints::Hints;
 use crate::map::Map;
 
 /// Finds most keys that were used before in a third of the instructions of a [`Map`].
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct RecentMap<K, V> {
     entries: Vec<(K, V)>,
     indexes: Map<K, usize>,
@@ -23,12 +25,6 @@ pub struct Bookmark<K> {
     pub key: K,
     /// Where it was last found.
     pub index: u32,
-}
-
-impl<K, V> Default for RecentMap<K, V> {
-    fn default() -> Self {
-        Self { entries: Vec::new(), indexes: Map::default(), hints: Hints::default() }
-    }
 }
 
 impl<K: Copy + Eq + Hash, V> RecentMap<K, V> {

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use smart_default::SmartDefault;
+
 const SPARES_MAX: usize = 64;
 /// A small request may get any spare up to this size, and is not charged for it.
 const SPARE_BYTES_MAX: usize = 2 << 10;
@@ -17,17 +19,11 @@ const SPARE_QUEUES_MAX: usize = 1_024;
 const SPARE_QUEUE_ITEMS_MAX: usize = 8;
 
 /// A bounded pool of vectors. One may be recycled into another pool than it came from, or never.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct Spares<T> {
     small: Vec<Vec<T>>,
     /// Oldest first. `None` until a large vector is requested.
     large: Option<Vec<Vec<T>>>,
-}
-
-impl<T> Default for Spares<T> {
-    fn default() -> Self {
-        Self { small: Vec::new(), large: None }
-    }
 }
 
 impl<T> Spares<T> {
@@ -81,14 +77,8 @@ impl<T> Spares<T> {
 
 /// A bounded pool of short queues, for many owners that each need one only briefly. The last one to
 /// be returned is lent first, because it is still in the processor's cache.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct SpareQueues<T>(Vec<VecDeque<T>>);
-
-impl<T> Default for SpareQueues<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
 
 impl<T> SpareQueues<T> {
     /// Gives a queue that has no allocation that of a spare one, if there is one.

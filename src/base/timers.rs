@@ -1,5 +1,7 @@
 //! Multiplexes a state machine's timers onto the driver's single wake-up.
 
+use smart_default::SmartDefault;
+
 use crate::{Instant, Slab, SortedMap, Token};
 
 /// A handle for cancelling a timer.
@@ -10,18 +12,13 @@ pub struct TimerId {
 }
 
 /// A timer queue. Timers with equal deadlines expire in the order in which they were set.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct Timers<T> {
     /// Holds tokens, so that all users share the code of one map (decision 0039).
     queue: SortedMap<TimerId, Token>,
+    #[default(Slab::new(u32::MAX as usize - 1))]
     values: Slab<T>,
     next_sequence: u64,
-}
-
-impl<T> Default for Timers<T> {
-    fn default() -> Self {
-        Self { queue: SortedMap::new(), values: Slab::new(u32::MAX as usize - 1), next_sequence: 0 }
-    }
 }
 
 impl<T> Timers<T> {

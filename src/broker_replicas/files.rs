@@ -4,6 +4,7 @@ use base::{Slab, Token};
 use commitlog::{DirectoryStep, JournalStep, LogStep};
 use io_api::{Effects, FileEffect, FileOutcome, ReadRetries};
 use shard_messages::{Message, PartitionKey};
+use smart_default::SmartDefault;
 
 /// A few for each partition that opens or closes.
 const FILE_STEPS_MAX: usize = 1 << 23;
@@ -87,16 +88,11 @@ pub enum MoveStep {
 }
 
 /// The file effects in flight.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct PendingFileSteps {
+    #[default(Slab::new(FILE_STEPS_MAX))]
     steps: Slab<FileStep>,
     reads: ReadRetries,
-}
-
-impl Default for PendingFileSteps {
-    fn default() -> Self {
-        Self { steps: Slab::new(FILE_STEPS_MAX), reads: ReadRetries::default() }
-    }
 }
 
 impl PendingFileSteps {

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use protocol::ErrorCode;
 use records::{BatchHeader, increment_sequence};
 use shard_messages::Appended;
+use smart_default::SmartDefault;
 
 /// Remembered rejections per table. Beyond the limit, a rejection blocks a range of producer ids in
 /// its scope for [`BLOCK_TIME`].
@@ -58,11 +59,12 @@ impl BatchSequence {
 /// The latest rejection of each producer and partition. The scope `S` is where ranges of ids are
 /// blocked in a full table: a connection on the shard that serves it, or a partition on the
 /// shard that owns it. `P` identifies the partition if `S` does not.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct Rejections<S, P = ()> {
     entries: Map<(S, P, ProducerId), Rejection>,
     /// The rejections that did not fit, by scope and by whether their sequence was 0.
     overflowed: Map<(S, bool), Overflow>,
+    #[default(REJECTIONS_MAX)]
     limit: usize,
     next_expiry: Instant,
 }
@@ -88,13 +90,6 @@ struct Overflow {
     lowest: ProducerId,
     highest: ProducerId,
     until: Instant,
-}
-
-impl<S, P> Default for Rejections<S, P> {
-    fn default() -> Self {
-        let (entries, overflowed) = (Map::default(), Map::default());
-        Self { entries, overflowed, limit: REJECTIONS_MAX, next_expiry: Instant::ZERO }
-    }
 }
 
 impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::{Map, TopicId};
 use metadata::{Image, SharedMap, TopicChange};
+use smart_default::SmartDefault;
 use telemetry::{TopicCounters, TopicReport};
 
 /// With this many entries, only a topic that has traffic gets one.
@@ -13,21 +14,15 @@ const IDLE_TOPICS_MAX: usize = 10_000;
 ///
 /// A shard counts every topic that its connections use, so all shards can have all topics. A report
 /// therefore shares the counters of idle topics with the previous one.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(crate) struct TopicTraffic {
     topics: SharedMap<TopicId, TopicReport>,
+    #[default(IDLE_TOPICS_MAX)]
     idle_topics_max: usize,
     /// The traffic since the last report, which is in neither `topics` nor `total` yet.
     recent: Map<TopicId, TopicCounters>,
     /// Includes unknown and deleted topics, so it never falls.
     total: TopicCounters,
-}
-
-impl Default for TopicTraffic {
-    fn default() -> Self {
-        let (topics, recent, total) = Default::default();
-        Self { topics, idle_topics_max: IDLE_TOPICS_MAX, recent, total }
-    }
 }
 
 impl TopicTraffic {

@@ -3,6 +3,7 @@
 use std::ops::{Index, IndexMut};
 
 use protocol::{ApiKey, ErrorCode};
+use smart_default::SmartDefault;
 
 /// A quantity. The order is that of the wire format, so a new one goes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,17 +97,13 @@ impl IndexMut<Counter> for Counts {
 }
 
 /// Counts for up to `N` API keys or error codes. A further code replaces the rarest one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault)]
 pub(crate) struct ByCode<const N: usize> {
+    #[default([0; N])]
     codes: [i16; N],
     /// The unused places are last, and zero.
+    #[default([0; N])]
     counts: [u64; N],
-}
-
-impl<const N: usize> Default for ByCode<N> {
-    fn default() -> Self {
-        Self { codes: [0; N], counts: [0; N] }
-    }
 }
 
 impl<const N: usize> ByCode<N> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use base::{Duration, Instant, Locked};
+use smart_default::SmartDefault;
 
 use crate::counts::{Counter, Counts};
 use crate::name::{ClientName, hash, is_same_host};
@@ -23,8 +24,9 @@ const EXAMPLE_TERM: Duration = Duration::from_secs(10);
 pub(crate) const PROBES_MAX: u32 = 16;
 
 /// Clones share it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct ClientTable {
+    #[default((0..STRIPES).map(|_| Locked::default()).collect())]
     stripes: Arc<[Locked<Stripe>]>,
     topics: TopicTable,
     started: Arc<Locked<Option<Instant>>>,
@@ -65,17 +67,6 @@ struct Entry {
     has_several_ids: bool,
     software: Vec<Arc<str>>,
     history: History,
-}
-
-impl Default for ClientTable {
-    fn default() -> Self {
-        Self {
-            stripes: (0..STRIPES).map(|_| Locked::default()).collect(),
-            topics: TopicTable::default(),
-            started: Arc::default(),
-            probes: Arc::default(),
-        }
-    }
 }
 
 impl ClientTable {

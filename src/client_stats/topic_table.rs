@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use base::{Duration, Instant, Locked, Map, TopicId};
+use smart_default::SmartDefault;
 
 use crate::name::{ClientName, hash};
 use crate::topic_clients::{Flow, TopicClient};
@@ -34,8 +35,9 @@ pub enum TopicAccess {
 pub(crate) type Accesses = [Option<u64>; 2];
 
 /// Clones share it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct TopicTable {
+    #[default((0..STRIPES).map(|_| Locked::default()).collect())]
     stripes: Arc<[Locked<Stripe>]>,
     next_pruned: Arc<Locked<usize>>,
 }
@@ -72,15 +74,6 @@ struct Meter {
     at: Instant,
     current: u64,
     previous: u64,
-}
-
-impl Default for TopicTable {
-    fn default() -> Self {
-        Self {
-            stripes: (0..STRIPES).map(|_| Locked::default()).collect(),
-            next_pruned: Arc::default(),
-        }
-    }
 }
 
 impl TopicTable {

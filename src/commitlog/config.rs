@@ -4,48 +4,61 @@ use std::path::PathBuf;
 
 use base::{Duration, Offset, TopicId, TopicPartition};
 use io_api::Tuning;
+use smart_default::SmartDefault;
 
-/// The effective topic configs of a log.
-#[derive(Clone, Debug, PartialEq)]
+/// The effective topic configs of a log. The defaults are Kafka's (`LogConfig`).
+#[derive(Clone, Debug, PartialEq, SmartDefault)]
 #[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub struct LogConfig {
     /// `segment.bytes`: the size limit of a segment.
+    #[default(1 << 30)]
     pub segment_bytes: u32,
     /// `segment.index.bytes`: the size limit of each index file.
+    #[default(10 << 20)]
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: the log bytes between two index entries.
+    #[default(4096)]
     pub index_interval_bytes: u32,
     /// Each segment rolls at a size that is lower by a part of this percentage.
     pub size_jitter_percent: u8,
     /// `segment.ms`: the largest timestamp span of a segment.
+    #[default(7 * 24 * 3600 * 1000)]
     pub segment_ms: i64,
     /// `segment.jitter.ms`. Each segment rolls earlier by a random part of it.
     pub segment_jitter_ms: i64,
     /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
+    #[default(Duration::from_secs(60))]
     pub file_delete_delay: Duration,
     /// Whether records are promised to survive a power loss.
     pub is_durable: bool,
     /// Whether even a sole replica ends at a gap that a crash has left (decision 0013).
     pub ends_at_gap: bool,
     /// `retention.ms`; `None` is unlimited.
+    #[default(Some(7 * 24 * 3600 * 1000))]
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` is unlimited.
     pub retention_bytes: Option<u64>,
     /// Whether `cleanup.policy` holds `delete`.
+    #[default(true)]
     pub delete_by_retention: bool,
     /// Whether `cleanup.policy` holds `compact`.
     pub compact: bool,
     /// `delete.retention.ms`: how long a tombstone stays after it was first cleaned.
+    #[default(24 * 3600 * 1000)]
     pub delete_retention_ms: i64,
     /// `min.cleanable.dirty.ratio`: the dirty fraction above which the log is cleaned.
+    #[default(0.5)]
     pub min_cleanable_dirty_ratio: f64,
     /// `min.compaction.lag.ms`: younger records are not cleaned.
     pub min_compaction_lag_ms: i64,
     /// `max.compaction.lag.ms`: an older dirty record makes the log due for cleaning.
+    #[default(i64::MAX)]
     pub max_compaction_lag_ms: i64,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
+    #[default(24 * 3600 * 1000)]
     pub producer_id_expiration_ms: i64,
     /// `remote.storage.enable` and the configs that depend on it.
+    #[default(Tiering::Off)]
     pub tiering: Tiering,
     /// Whether the broker has remote storage, so that the topic can be tiered at any time.
     pub may_become_tiered: bool,
@@ -54,6 +67,7 @@ pub struct LogConfig {
     /// Whether other replicas can restore missing segments. See [`crate::Log::set_replicated`].
     pub is_replicated: bool,
     /// The sizes of its reads and slices of work. They are fixed when the log opens.
+    #[default(Tuning::DEFAULT)]
     pub tuning: Tuning,
 }
 
@@ -79,37 +93,6 @@ pub enum Tiering {
 impl Tiering {
     pub(crate) fn is_enabled(self) -> bool {
         matches!(self, Self::ReadOnly | Self::Copying { .. })
-    }
-}
-
-impl Default for LogConfig {
-    /// Kafka's defaults (`LogConfig`).
-    fn default() -> Self {
-        Self {
-            segment_bytes: 1 << 30,
-            segment_ms: 7 * 24 * 3600 * 1000,
-            size_jitter_percent: 0,
-            segment_jitter_ms: 0,
-            segment_index_bytes: 10 << 20,
-            index_interval_bytes: 4096,
-            file_delete_delay: Duration::from_secs(60),
-            is_durable: false,
-            ends_at_gap: false,
-            retention_ms: Some(7 * 24 * 3600 * 1000),
-            retention_bytes: None,
-            delete_by_retention: true,
-            compact: false,
-            delete_retention_ms: 24 * 3600 * 1000,
-            min_cleanable_dirty_ratio: 0.5,
-            min_compaction_lag_ms: 0,
-            max_compaction_lag_ms: i64::MAX,
-            producer_id_expiration_ms: 24 * 3600 * 1000,
-            tiering: Tiering::Off,
-            may_become_tiered: false,
-            may_have_been_tiered: false,
-            is_replicated: false,
-            tuning: Tuning::DEFAULT,
-        }
     }
 }
 

@@ -7,6 +7,7 @@ mod weak_writes;
 use std::sync::Arc;
 
 use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
+use smart_default::SmartDefault;
 
 pub use self::damaged::{DAMAGE_RESOURCE_PREFIX, ReplicaCondition, StoredDamage};
 use self::demoted::Demotions;
@@ -24,20 +25,17 @@ use crate::{
 };
 
 /// The last record that an image includes (`MetadataProvenance`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 pub struct Provenance {
     /// The record's offset; -1 for the empty image.
+    #[default(Offset(-1))]
     pub last_offset: Offset,
     /// The record's leader epoch.
+    #[default(-1)]
     pub last_epoch: i32,
     /// The Unix timestamp of the record's batch.
+    #[default(-1)]
     pub last_timestamp_ms: i64,
-}
-
-impl Default for Provenance {
-    fn default() -> Self {
-        Self { last_offset: Offset(-1), last_epoch: -1, last_timestamp_ms: -1 }
-    }
 }
 
 /// The cluster metadata at one offset (`MetadataImage`). Clones are cheap and copy-on-write. Only

@@ -5,6 +5,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
+use smart_default::SmartDefault;
+
 const CHUNK_ENTRIES_MAX: usize = 128;
 /// A removal merges adjacent chunks that have at most this many entries together.
 const CHUNK_ENTRIES_MERGE: usize = CHUNK_ENTRIES_MAX / 2;
@@ -15,7 +17,7 @@ type Chunk<K, V> = Arc<Vec<(K, V)>>;
 ///
 /// A clone shares all chunks. The first change after it copies one chunk and the chunk list.
 /// [`SharedMap::changes_since`] skips the chunks that two versions share.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, SmartDefault)]
 pub struct SharedMap<K, V> {
     /// Sorted, none of them empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
@@ -45,12 +47,6 @@ impl<'a, K, V> Change<'a, K, V> {
     pub fn key(self) -> &'a K {
         let (Self::Added(key, _) | Self::Removed(key, _) | Self::Changed { key, .. }) = self;
         key
-    }
-}
-
-impl<K, V> Default for SharedMap<K, V> {
-    fn default() -> Self {
-        Self { chunks: Arc::default(), entries: 0 }
     }
 }
 

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use acl::AuditLog;
 use base::{Duration, HostPort, Locked, LogRateLimiter};
+use smart_default::SmartDefault;
 
 /// The shortest time between two equal warnings about one address.
 const PEER_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Clones share the limits.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub struct LogLimits {
     /// Denied requests.
     pub denials: AuditLog,
@@ -21,18 +22,6 @@ pub struct LogLimits {
     /// By listener.
     pub(crate) clients: Arc<Locked<LogRateLimiter>>,
     /// By address and message, so that all connections to a node share the limit.
+    #[default(Arc::new(Locked::new(LogRateLimiter::new(1, PEER_WARNING_INTERVAL))))]
     pub(crate) peers: Arc<Locked<LogRateLimiter<(HostPort, &'static str)>>>,
-}
-
-impl Default for LogLimits {
-    fn default() -> Self {
-        Self {
-            denials: AuditLog::default(),
-            possible_changes: AuditLog::default(),
-            departures: AuditLog::default(),
-            failed_logins: AuditLog::default(),
-            clients: Arc::default(),
-            peers: Arc::new(Locked::new(LogRateLimiter::new(1, PEER_WARNING_INTERVAL))),
-        }
-    }
 }

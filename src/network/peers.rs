@@ -17,6 +17,7 @@ use protocol::{
     SOFTWARE_NAME, Str, encode_request, read_response_header, static_str,
 };
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
+use smart_default::SmartDefault;
 
 use crate::frames::Frames;
 use crate::identity::BrokerIdentity;
@@ -46,27 +47,19 @@ const SESSION_USED_PERCENT: u32 = 85;
 
 const CANNOT_CONNECT: &str = "cannot connect to a node";
 
-/// Connection timeouts and backoffs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Connection timeouts and backoffs. The defaults are those of Kafka's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 pub struct PeerSettings {
     /// The delay before reconnecting after a failure (`reconnect.backoff.ms`). It doubles with each
     /// consecutive failure.
+    #[default(Duration::from_millis(50))]
     pub backoff_min: Duration,
     /// The longest delay (`reconnect.backoff.max.ms`).
+    #[default(Duration::from_millis(1000))]
     pub backoff_max: Duration,
     /// The time allowed for connecting and the handshake (`socket.connection.setup.timeout.ms`).
+    #[default(Duration::from_secs(10))]
     pub connect_timeout: Duration,
-}
-
-impl Default for PeerSettings {
-    /// The defaults of Kafka's clients.
-    fn default() -> Self {
-        Self {
-            backoff_min: Duration::from_millis(50),
-            backoff_max: Duration::from_millis(1000),
-            connect_timeout: Duration::from_secs(10),
-        }
-    }
 }
 
 /// Why a request has no response.

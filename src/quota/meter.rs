@@ -2,6 +2,7 @@
 
 use base::{Burst, Duration, Instant, RateMeter, SortedMap};
 use config::SimpleSettings;
+use smart_default::SmartDefault;
 
 use crate::recent::Recent;
 
@@ -11,11 +12,13 @@ const METERS_MAX: usize = 1 << 15;
 const SLOTS: usize = 11;
 
 /// The time over which rates are averaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 pub struct Window {
     /// `quota.window.size.seconds`.
+    #[default(Duration::from_secs(1))]
     pub sample: Duration,
     /// How much of its future quota a client may use at once: all samples but one, or one.
+    #[default(Duration::from_secs(10))]
     pub burst: Duration,
 }
 
@@ -25,12 +28,6 @@ impl Window {
         let sample = Duration::from_secs(config.quota_window_size_seconds.unsigned_abs().into());
         let samples = config.quota_window_num.unsigned_abs().saturating_sub(1);
         Self { sample, burst: sample.saturating_mul(samples.max(1)) }
-    }
-}
-
-impl Default for Window {
-    fn default() -> Self {
-        Self { sample: Duration::from_secs(1), burst: Duration::from_secs(10) }
     }
 }
 
@@ -96,14 +93,8 @@ impl Meter {
 }
 
 /// A table of meters whose keys clients choose. At `MAX`, it forgets the half with the least usage.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(crate) struct Meters<K, const MAX: usize = METERS_MAX>(SortedMap<K, Meter>);
-
-impl<K, const MAX: usize> Default for Meters<K, MAX> {
-    fn default() -> Self {
-        Self(SortedMap::new())
-    }
-}
 
 impl<K: Ord, const MAX: usize> Meters<K, MAX> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &Meter)> {

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset, Random};
 use bytes::Bytes;
 use records::{Batch, BatchBuilder, Compression, NewRecord};
+use smart_default::SmartDefault;
 
 use self::candidate::Candidate;
 use self::conflict::Conflict;
@@ -50,35 +51,27 @@ const TRANSITIONS_PER_POLL_MAX: usize = 8;
 /// The most election timeouts that a slow disk adds to a role's timeout.
 const SLOW_DISK_TIMEOUTS_MAX: u32 = 5;
 
-/// The quorum's timeouts (`QuorumConfig`).
-#[derive(Clone, Copy, Debug)]
+/// The quorum's timeouts (`QuorumConfig`). The defaults are Kafka's.
+#[derive(Clone, Copy, Debug, SmartDefault)]
 pub struct Timing {
     /// `controller.quorum.election.timeout.ms`. Jitter adds up to the same amount.
+    #[default(Duration::from_millis(1_000))]
     pub election_timeout: Duration,
     /// `controller.quorum.fetch.timeout.ms`. The leader's check-quorum timeout is 1.5 times this.
+    #[default(Duration::from_millis(2_000))]
     pub fetch_timeout: Duration,
     /// `controller.quorum.election.backoff.max.ms`: the longest wait after EndQuorumEpoch.
+    #[default(Duration::from_millis(1_000))]
     pub election_backoff_max: Duration,
     /// `controller.quorum.request.timeout.ms`.
+    #[default(Duration::from_millis(2_000))]
     pub request_timeout: Duration,
     /// `controller.quorum.retry.backoff.ms`.
+    #[default(Duration::from_millis(20))]
     pub retry_backoff: Duration,
     /// How long a Fetch waits for records (`KafkaRaftClient.MAX_FETCH_WAIT_MS`).
+    #[default(Duration::from_millis(500))]
     pub fetch_wait: Duration,
-}
-
-impl Default for Timing {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            election_timeout: Duration::from_millis(1_000),
-            fetch_timeout: Duration::from_millis(2_000),
-            election_backoff_max: Duration::from_millis(1_000),
-            request_timeout: Duration::from_millis(2_000),
-            retry_backoff: Duration::from_millis(20),
-            fetch_wait: Duration::from_millis(500),
-        }
-    }
 }
 
 /// A replica's identity and configuration.

@@ -9,6 +9,7 @@ use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::list_partition_reassignments_response::OngoingPartitionReassignment as Ongoing;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use protocol::{DescribeClusterRequest, ListPartitionReassignmentsRequest, Str};
+use smart_default::SmartDefault;
 
 use crate::node::{MIN_ISR, NodeState, configs_request, log_dir, min_isr};
 use crate::quorum::Quorum;
@@ -20,7 +21,7 @@ pub const BROKERS_AT_ONCE: usize = 64;
 const TOPIC_SOURCE: i8 = 1;
 
 /// What a survey reads besides the inputs of the health model.
-#[derive(Clone, Copy, derive_more::Debug)]
+#[derive(Clone, Copy, derive_more::Debug, SmartDefault)]
 #[debug("Scope")]
 pub struct Scope<'a> {
     /// [`Quorum::describe`] or [`Quorum::confirm`]. By default the quorum is not examined.
@@ -28,8 +29,10 @@ pub struct Scope<'a> {
     /// The sorted partitions whose logs are listed. The default is all.
     pub logs: Option<&'a [Partition]>,
     /// The configs of brokers and topics besides [`MIN_ISR`]. `None` selects all.
+    #[default(Some(&[]))]
     pub config_keys: Option<&'a [&'a str]>,
     /// The topics whose configs are read even if all their replicas are in sync.
+    #[default(&|_| false)]
     pub topics: &'a dyn Fn(&str) -> bool,
 }
 
@@ -152,12 +155,6 @@ impl Survey {
             clock_skews: skews.collect(),
             unhealthy: unhealthy.unwrap_or_default(),
         }
-    }
-}
-
-impl Default for Scope<'_> {
-    fn default() -> Self {
-        Self { quorum: None, logs: None, config_keys: Some(&[]), topics: &|_| false }
     }
 }
 

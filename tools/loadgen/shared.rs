@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::Locked;
 use client::Session;
+use smart_default::SmartDefault;
 
 use crate::cursor::Cursor;
 use crate::keys::KeyChooser;
@@ -72,7 +73,8 @@ pub(crate) struct Phases {
 }
 
 /// A time that is [`NEVER`] until it is set, and can then only become earlier.
-pub(crate) struct Moment(AtomicU64);
+#[derive(SmartDefault)]
+pub(crate) struct Moment(#[default(u64::MAX.into())] AtomicU64);
 
 /// The latest acknowledgement for a partition.
 pub(crate) struct Acknowledgement {
@@ -159,12 +161,6 @@ impl<'a> Shared<'a> {
         self.cursors.iter().zip(partitions).all(|(cursor, partition)| {
             cursor.with(|it| (self.workload.is_share() && it.owners == 0) || test(partition, it))
         })
-    }
-}
-
-impl Default for Moment {
-    fn default() -> Self {
-        Self(u64::MAX.into())
     }
 }
 

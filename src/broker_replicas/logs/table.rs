@@ -3,20 +3,15 @@
 use std::ops::Range;
 
 use base::Token;
+use smart_default::SmartDefault;
 
 /// A dense map from the token of a log to a value.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(crate) struct LogTable<T>(Vec<Option<Entry<T>>>);
 
 #[derive(Debug)]
 #[repr(C)] // The token shares a cache line with the first fields of the value.
 struct Entry<T>(Token, T);
-
-impl<T> Default for LogTable<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
 
 impl<T> LogTable<T> {
     pub(crate) fn get(&self, log: Token) -> Option<&T> {

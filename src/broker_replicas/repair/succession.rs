@@ -6,6 +6,7 @@
 use base::{Duration, Instant, LeaderEpoch, LogRateLimiter, NodeId, SortedMap};
 use replication_rules::IsrChange;
 use shard_messages::PartitionKey;
+use smart_default::SmartDefault;
 
 use super::repair_fetch::{Outcome, RepairFetch};
 use super::{backoff, find};
@@ -20,13 +21,14 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 const MISSING_GRACE: Duration = Duration::from_secs(2);
 
 /// The handovers of one shard. They do not wait for its repairs.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct Succession {
     damaged: SortedMap<PartitionKey, Search>,
     fetch: Option<(PartitionKey, RepairFetch)>,
     wake_at: Option<Instant>,
     /// The unchanged ISR and the successor of each partition.
     requests: SortedMap<PartitionKey, (IsrChange, NodeId)>,
+    #[default(LogRateLimiter::new(1, HANDOVER_INTERVAL))]
     handovers: LogRateLimiter<PartitionKey>,
 }
 
@@ -37,18 +39,6 @@ struct Search {
     attempts: u32,
     /// `None` while another broker leads.
     next_at: Option<Instant>,
-}
-
-impl Default for Succession {
-    fn default() -> Self {
-        Self {
-            damaged: SortedMap::new(),
-            fetch: None,
-            wake_at: None,
-            requests: SortedMap::new(),
-            handovers: LogRateLimiter::new(1, HANDOVER_INTERVAL),
-        }
-    }
 }
 
 impl Succession {

@@ -5,6 +5,7 @@ use io_api::SocketId;
 use shard_messages::{
     FetchDelay, FetchParams, FetchPartition, Fetched, PartitionUpdate, ReadCause, Request,
 };
+use smart_default::SmartDefault;
 
 use super::blocker::Blocker;
 use super::byte_count::ByteCount;
@@ -17,8 +18,9 @@ use crate::logs::{LogSet, LogTable};
 /// A connection has at most one. Beyond the limit, a fetch is answered at its deadline.
 const FETCHES_MAX: usize = 1 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct FetchPurgatory {
+    #[default(Slab::new(FETCHES_MAX))]
     fetches: Slab<DelayedFetch>,
     by_connection: Map<(ShardId, SocketId), Token>,
     /// Each fetch, with the partition's index in it.
@@ -40,18 +42,6 @@ struct DelayedFetch {
     count: Option<Box<ByteCount>>,
     is_woken: bool,
     timer: Option<TimerId>,
-}
-
-impl Default for FetchPurgatory {
-    fn default() -> Self {
-        Self {
-            fetches: Slab::new(FETCHES_MAX),
-            by_connection: Map::default(),
-            by_log: LogTable::default(),
-            deadlines: Timers::default(),
-            woken: Vec::new(),
-        }
-    }
 }
 
 impl FetchPurgatory {

@@ -8,6 +8,7 @@ use base::{Duration, Instant, ProducerEpoch, ProducerId, SortedMap, Token};
 use protocol::ErrorCode;
 use records::BatchHeader;
 use shard_messages::WriteMarker;
+use smart_default::SmartDefault;
 
 use crate::logs::ManagedLog;
 
@@ -50,13 +51,15 @@ impl Writer {
 }
 
 /// The guards of a shard's partitions.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Guards {
     entries: SortedMap<Writer, Entry>,
+    #[default(GUARDS_MAX)]
     limit: usize,
     issued: u64,
     next_expiry: Instant,
     /// `transaction.partition.verification.enable`. Version 2 adds partitions regardless.
+    #[default(true)]
     is_enabled: bool,
 }
 
@@ -71,13 +74,6 @@ struct Entry {
     /// overtake one whose verification has failed and is retried.
     first_sequence: i32,
     used_at: Instant,
-}
-
-impl Default for Guards {
-    fn default() -> Self {
-        let (entries, next_expiry) = (SortedMap::new(), Instant::ZERO);
-        Self { entries, limit: GUARDS_MAX, issued: 0, next_expiry, is_enabled: true }
-    }
 }
 
 impl Guards {

@@ -3,6 +3,7 @@
 use base::{Set, Slab, Token};
 use protocol::ErrorCode;
 use shard_messages::{OperationOutput, Reply};
+use smart_default::SmartDefault;
 
 use super::PARKED_MAX;
 use super::acks::Slot;
@@ -10,8 +11,9 @@ use crate::context::Context;
 use crate::mail::Requester;
 use crate::part_results::PartResults;
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct OperationPurgatory {
+    #[default(Slab::new(PARKED_MAX))]
     requests: Slab<Delayed>,
 }
 
@@ -19,12 +21,6 @@ pub(super) struct OperationPurgatory {
 struct Delayed {
     requester: Requester,
     results: PartResults<Result<OperationOutput, ErrorCode>>,
-}
-
-impl Default for OperationPurgatory {
-    fn default() -> Self {
-        Self { requests: Slab::new(PARKED_MAX) }
-    }
 }
 
 impl OperationPurgatory {

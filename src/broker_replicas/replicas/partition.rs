@@ -8,6 +8,7 @@ use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replication_rules::{Leader, is_kept_out};
 use shard_messages::{AppendPartition, Appended, RequiredAcks, WriteMarker};
+use smart_default::SmartDefault;
 
 use super::acks::{AckSink, Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
@@ -22,7 +23,7 @@ use crate::topics::is_internal;
 const CALL_WORK: u64 = 8 << 10;
 
 /// One local replica. Its methods borrow its log.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 #[repr(C)] // The fields that every append uses come first, so that they share cache lines.
 pub(super) struct Partition {
     is_leader: bool,
@@ -38,6 +39,7 @@ pub(super) struct Partition {
     is_needed_in_isr: bool,
     /// Whether the partition is writable and redundant without this replica.
     is_spare: bool,
+    #[default(LeaderEpoch::NONE)]
     leader_epoch: LeaderEpoch,
     replica_count: u16,
     /// Without the replicas that a reassignment is adding.
@@ -83,33 +85,6 @@ pub(super) struct Activity {
     pub(super) producer_refusals: u64,
     pub(super) messages_in: u64,
     pub(super) bytes_in: u64,
-}
-
-impl Default for Partition {
-    fn default() -> Self {
-        Self {
-            is_leader: false,
-            leader_epoch: LeaderEpoch::NONE,
-            replica_count: 0,
-            replication_factor: 0,
-            is_in_sync: false,
-            has_been_in_sync: false,
-            is_needed_in_isr: false,
-            is_spare: false,
-            followers: None,
-            leader_high_watermark: None,
-            skips_epoch_checks: false,
-            acks: Acks::default(),
-            weak: WeakFlags::default(),
-            is_draining: false,
-            watch: Watch::default(),
-            producer_limit: ProducerLimit::default(),
-            validation_cost: ValidationCost::default(),
-            activity: Activity::default(),
-            work: Cell::new(0),
-            replication_bytes_in: 0,
-        }
-    }
 }
 
 /// Leadership.

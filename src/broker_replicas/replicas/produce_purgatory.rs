@@ -4,6 +4,7 @@ use base::{Instant, NodeId, Offset, Set, ShardId, Slab, Spares, Token};
 use protocol::ErrorCode;
 use recording::SLOW_MIN;
 use shard_messages::{AppendRequest, AppendResult, Appended, PartitionKey, Progress, Reply};
+use smart_default::SmartDefault;
 use telemetry::AppendTimes;
 
 use super::PARKED_MAX;
@@ -22,13 +23,15 @@ pub(super) enum PartState {
     Done(Appended),
 }
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct ProducePurgatory {
+    #[default(Slab::new(PARKED_MAX))]
     requests: Slab<DelayedProduce>,
     spare_parts: Spares<Part>,
     /// Every error of a batch passes through here, so none is missed.
     rejections: Rejections<PartitionKey>,
     /// The follower that the latest replicated batch has waited for.
+    #[default(NodeId::NONE)]
     follower: NodeId,
 }
 
@@ -56,17 +59,6 @@ struct DelayedProduce {
     follower: NodeId,
     /// Bytes of records that the home shard still charges to its memory budget.
     charged_bytes: usize,
-}
-
-impl Default for ProducePurgatory {
-    fn default() -> Self {
-        Self {
-            requests: Slab::new(PARKED_MAX),
-            spare_parts: Spares::default(),
-            rejections: Rejections::default(),
-            follower: NodeId::NONE,
-        }
-    }
 }
 
 impl ProducePurgatory {

@@ -11,29 +11,21 @@ use base::Offset;
 use broker_replicas::context::Context;
 use io_api::Effect;
 use shard_messages::Message;
+use smart_default::SmartDefault;
 
 /// How far this shard's deletions have settled.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct DeletionTracker {
+    #[default(Offset(-1))]
     last_deleted: Offset,
     /// The offset that the last requested checkpoint covers.
     requested: Option<Offset>,
     /// Durable checkpoints omit every log that was deleted up to this offset.
+    #[default(Offset(-1))]
     checkpointed: Offset,
     has_fresh_checkpoints: bool,
+    #[default(Offset(-1))]
     reported: Offset,
-}
-
-impl Default for DeletionTracker {
-    fn default() -> Self {
-        Self {
-            last_deleted: Offset(-1),
-            requested: None,
-            checkpointed: Offset(-1),
-            has_fresh_checkpoints: false,
-            reported: Offset(-1),
-        }
-    }
 }
 
 impl DeletionTracker {

@@ -12,6 +12,7 @@ use config::BrokerConfig;
 use io_api::Tunable;
 use network::{PeerRequest, PeerResponse};
 use shard_messages::{PartitionKey, ReplyReceiver, Request};
+use smart_default::SmartDefault;
 
 /// The limit on the items of a request. It keeps a request's memory charge at the receiver below 1
 /// MiB.
@@ -96,7 +97,7 @@ struct LocalBatch<T> {
 }
 
 /// The queued and in-flight items of one channel.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct Outbox<T> {
     /// No queue is empty.
     queues: SortedMap<Destination, VecDeque<T>>,
@@ -109,25 +110,10 @@ pub struct Outbox<T> {
     /// When the first queue may use a spare connection.
     flush_at: Option<Instant>,
     /// No local batch is overdue before this time.
+    #[default(Instant::FAR_FUTURE)]
     check_at: Instant,
     /// Whether an item was queued or capacity was freed since the last flush.
     needs_flush: bool,
-}
-
-impl<T> Default for Outbox<T> {
-    fn default() -> Self {
-        Self {
-            queues: SortedMap::new(),
-            remote: Map::default(),
-            local: Map::default(),
-            local_counts: Map::default(),
-            next_sequence: 0,
-            sent_at: Map::default(),
-            flush_at: None,
-            check_at: Instant::FAR_FUTURE,
-            needs_flush: false,
-        }
-    }
 }
 
 impl<T: Item> Outbox<T> {

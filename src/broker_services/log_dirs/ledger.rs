@@ -8,6 +8,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use base::{Offset, Slab, SortedMap, Token, TopicPartition};
 use commitlog::{CheckpointKind, OffsetsWriter};
 use shard_messages::LogPosition;
+use smart_default::SmartDefault;
 
 /// The logs of one log directory. It is more than all shards together can have.
 const LOGS_MAX: usize = 1 << 30;
@@ -33,18 +34,13 @@ struct Draft {
     last: Option<TopicPartition>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 struct Entries {
+    #[default(Slab::new(LOGS_MAX))]
     positions: Slab<LogPosition>,
     by_name: SortedMap<TopicPartition, Token>,
     /// The files that match `positions`, or are being written to.
     written: Vec<CheckpointKind>,
-}
-
-impl Default for Entries {
-    fn default() -> Self {
-        Self { positions: Slab::new(LOGS_MAX), by_name: SortedMap::new(), written: Vec::new() }
-    }
 }
 
 impl Ledger {

@@ -18,6 +18,7 @@ use network::{PeerRequest, PeerResponse};
 use protocol::OffsetForLeaderEpochRequest;
 use protocol::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use shard_messages::PartitionKey;
+use smart_default::SmartDefault;
 use telemetry::RemoteCounters;
 use tiering::{SegmentIndex, StoreClient};
 
@@ -28,11 +29,12 @@ const ATTEMPTS_MAX: Tunable = Tunable::new("follower rebuilds", 1, 16);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Performs the steps of each [`Attempt`].
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Rebuilder {
     running: Vec<Running>,
     downloads: u32,
     counters: SortedMap<TopicId, RemoteCounters>,
+    #[default(LogRateLimiter::new(1, WARNING_INTERVAL))]
     warnings: LogRateLimiter<TopicId>,
 }
 
@@ -49,13 +51,6 @@ enum State {
     Listing(RequestId),
     Verifying(RequestId),
     Downloading(Token),
-}
-
-impl Default for Rebuilder {
-    fn default() -> Self {
-        let warnings = LogRateLimiter::new(1, WARNING_INTERVAL);
-        Self { running: Vec::new(), downloads: 0, counters: SortedMap::new(), warnings }
-    }
 }
 
 impl Rebuilder {

@@ -3,13 +3,14 @@
 use base::Spares;
 use broker_codecs::{FetchKey, FetchPosition};
 use shard_messages::Fetched;
+use smart_default::SmartDefault;
 
 use super::pending_fetch::IncrementalFetch;
 
 const SPARE_STATES_MAX: usize = 64;
 
 /// A bounded pool of boxed continuations.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct SpareStates<T>(Vec<Box<T>>);
 
 #[derive(Debug, Default)]
@@ -18,12 +19,6 @@ pub(super) struct SpareFetches {
     pub(super) results: Spares<(FetchKey, Fetched)>,
     pub(super) borrowed_results: Spares<(FetchKey, &'static Fetched)>,
     pub(super) states: SpareStates<IncrementalFetch>,
-}
-
-impl<T> Default for SpareStates<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
 }
 
 impl<T: Default> SpareStates<T> {

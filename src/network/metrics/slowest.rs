@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use base::{CompactSort, Duration, Instant};
+use smart_default::SmartDefault;
 
 const WINDOW: Duration = Duration::from_secs(60);
 const PER_WINDOW_MAX: usize = 25;
@@ -15,18 +16,12 @@ struct Entry<T> {
 }
 
 /// Keeps a request for one to two windows, unless slower ones of its window displace it.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Slowest<T> {
     window_end: Instant,
     /// Slowest first.
     current: Vec<Entry<T>>,
     previous: Vec<Entry<T>>,
-}
-
-impl<T> Default for Slowest<T> {
-    fn default() -> Self {
-        Self { window_end: Instant::ZERO, current: Vec::new(), previous: Vec::new() }
-    }
 }
 
 impl<T> Slowest<T> {

@@ -2,21 +2,17 @@
 //! fetches from random peers to discover it. A voter becomes prospective on its election timeout.
 
 use base::{Instant, Now};
+use smart_default::SmartDefault;
 
 use super::{LeaderAddress, Raft, Role, is_due};
 use crate::election::ReplicaKey;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, SmartDefault)]
 pub(crate) struct Unattached {
     pub(super) leader: Option<LeaderAddress>,
     pub(super) voted: Option<ReplicaKey>,
+    #[default(Instant::FAR_FUTURE)]
     pub(super) election_at: Instant,
-}
-
-impl Default for Unattached {
-    fn default() -> Self {
-        Self { leader: None, voted: None, election_at: Instant::FAR_FUTURE }
-    }
 }
 
 impl Unattached {

@@ -11,6 +11,7 @@ use protocol::fetch_response::PartitionData;
 use protocol::{FetchRequest, Records};
 use record_search::{FoundRecord, LateRecords, SearchPage, SearchQuery};
 use records::{Batch, Batches, Record};
+use smart_default::SmartDefault;
 
 use crate::browse::{FETCH_WAIT_MS, PAGE_RECORDS, RECORD_BYTES_MAX, placeholder, preview};
 use crate::logs::{READ_COMMITTED, READ_UNCOMMITTED};
@@ -22,18 +23,15 @@ const FETCH_PARTITIONS_MAX: usize = 64;
 const REPEATED_BYTES_MAX: u64 = 256 << 20;
 
 /// Where a step ends, once it has advanced at all.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, SmartDefault)]
 pub(super) struct Limits {
     /// A step that cannot advance ends after twice this time.
+    #[default(Duration::from_secs(2))]
     pub(super) duration: Duration,
+    #[default(32 << 20)]
     pub(super) fetched_bytes: u64,
+    #[default(64 << 20)]
     pub(super) decoded_bytes: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { duration: Duration::from_secs(2), fetched_bytes: 32 << 20, decoded_bytes: 64 << 20 }
-    }
 }
 
 /// The position of a search in one partition.
