@@ -26,7 +26,8 @@ pub fn maintenance_resource(broker: NodeId, page: usize) -> String {
 }
 
 /// The stage of a command's plan.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum PlanState {
     /// Moves advance.
     #[default]
@@ -55,14 +56,7 @@ impl PlanState {
 
     /// Its name in records and JSON.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Stalled => "stalled",
-            Self::Abandoned => "abandoned",
-            Self::Completed => "completed",
-            Self::Cancelled => "cancelled",
-            Self::Failed => "failed",
-        }
+        self.into()
     }
 
     /// Whether a command is working on the plan.

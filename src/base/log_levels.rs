@@ -3,7 +3,8 @@
 use crate::SortedMap;
 
 /// A log level, with Log4j's names. Each includes the more severe ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum LogLevel {
     /// Logs nothing.
     Off,
@@ -24,22 +25,12 @@ pub enum LogLevel {
 impl LogLevel {
     /// Parses an upper-case name.
     pub fn from_name(name: &str) -> Option<Self> {
-        let all =
-            [Self::Off, Self::Fatal, Self::Error, Self::Warn, Self::Info, Self::Debug, Self::Trace];
-        all.into_iter().find(|level| level.name() == name)
+        name.parse().ok()
     }
 
     /// The upper-case name.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Off => "OFF",
-            Self::Fatal => "FATAL",
-            Self::Error => "ERROR",
-            Self::Warn => "WARN",
-            Self::Info => "INFO",
-            Self::Debug => "DEBUG",
-            Self::Trace => "TRACE",
-        }
+        self.into()
     }
 }
 

@@ -37,7 +37,8 @@ pub struct PartitionLag<'a> {
 }
 
 /// Why a group makes no progress in a partition, most specific first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Cause {
     /// The group has not passed the last stable offset, and most of its lag is beyond it.
     OpenTransaction,
@@ -61,16 +62,7 @@ pub enum Cause {
 impl Cause {
     /// The name in JSON.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::OpenTransaction => "open_transaction",
-            Self::Unavailable => "unavailable",
-            Self::OutOfRange => "out_of_range",
-            Self::Rebalancing => "rebalancing",
-            Self::NoMembers => "no_members",
-            Self::Unassigned => "unassigned",
-            Self::NoCommit => "no_commit",
-            Self::TransactionAhead => "transaction_ahead",
-        }
+        self.into()
     }
 
     /// Whether the cause is an open transaction.

@@ -9,7 +9,8 @@ use base::{SortedMap, SortedSet};
 pub type PartitionId = (Arc<str>, i32);
 
 /// The protocol by which a group assigns partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum GroupType {
     /// JoinGroup and SyncGroup, or commits without membership.
     #[default]
@@ -28,12 +29,7 @@ impl GroupType {
 
     /// The name in ListGroups, in lower case.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-            Self::Share => "share",
-            Self::Streams => "streams",
-        }
+        self.into()
     }
 }
 

@@ -16,28 +16,23 @@ use crate::topic;
 use crate::value;
 
 /// An operation of IncrementalAlterConfigs (`AlterConfigOp.OpType`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
+#[repr(i8)]
 pub enum Operation {
     /// Sets the value.
-    Set,
+    Set = 0,
     /// Removes the override.
-    Delete,
+    Delete = 1,
     /// Adds elements to a list.
-    Append,
+    Append = 2,
     /// Removes elements from a list.
-    Subtract,
+    Subtract = 3,
 }
 
 impl Operation {
     /// Parses the request's `ConfigOperation` field.
     pub fn from_protocol_number(number: i8) -> Option<Self> {
-        match number {
-            0 => Some(Self::Set),
-            1 => Some(Self::Delete),
-            2 => Some(Self::Append),
-            3 => Some(Self::Subtract),
-            _ => None,
-        }
+        Self::from_repr(number)
     }
 }
 

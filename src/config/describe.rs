@@ -12,33 +12,25 @@ use crate::value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A topic override.
-    Topic,
+    Topic = 1,
     /// A dynamic per-broker config.
-    DynamicBroker,
+    DynamicBroker = 2,
     /// A dynamic cluster-wide default.
-    DynamicDefaultBroker,
+    DynamicDefaultBroker = 3,
     /// The properties file.
-    StaticBroker,
+    StaticBroker = 4,
     /// Kafka's default.
-    Default,
+    Default = 5,
     /// A client metrics subscription's config.
-    ClientMetrics,
+    ClientMetrics = 7,
     /// A group override.
-    Group,
+    Group = 8,
 }
 
 impl Source {
     /// The number in the response.
     pub fn protocol_number(self) -> i8 {
-        match self {
-            Source::Topic => 1,
-            Source::DynamicBroker => 2,
-            Source::DynamicDefaultBroker => 3,
-            Source::StaticBroker => 4,
-            Source::Default => 5,
-            Source::ClientMetrics => 7,
-            Source::Group => 8,
-        }
+        self as i8
     }
 }
 

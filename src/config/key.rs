@@ -1,57 +1,38 @@
 //! The definitions of all config keys: Apache Kafka 4.4.0's and Corelane's own.
 
 /// The type of a value (`ConfigDef.Type`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum Type {
     /// `true` or `false`, in any case.
-    Boolean,
+    Boolean = 1,
     /// A trimmed string.
-    String,
+    String = 2,
     /// 32 bits.
-    Int,
+    Int = 3,
     /// 16 bits.
-    Short,
+    Short = 4,
     /// 64 bits.
-    Long,
+    Long = 5,
     /// A floating-point number.
-    Double,
+    Double = 6,
     /// Comma-separated strings.
-    List,
+    List = 7,
     /// The name of a Java class.
-    Class,
+    Class = 8,
     /// A sensitive string.
-    Password,
+    Password = 9,
 }
 
 impl Type {
     /// The `ConfigType` in a DescribeConfigs response, where 0 means unknown.
     pub fn protocol_number(self) -> i8 {
-        match self {
-            Type::Boolean => 1,
-            Type::String => 2,
-            Type::Int => 3,
-            Type::Short => 4,
-            Type::Long => 5,
-            Type::Double => 6,
-            Type::List => 7,
-            Type::Class => 8,
-            Type::Password => 9,
-        }
+        self as i8
     }
 
     /// The name in Kafka's tools.
     pub fn name(self) -> &'static str {
-        match self {
-            Type::Boolean => "BOOLEAN",
-            Type::String => "STRING",
-            Type::Int => "INT",
-            Type::Short => "SHORT",
-            Type::Long => "LONG",
-            Type::Double => "DOUBLE",
-            Type::List => "LIST",
-            Type::Class => "CLASS",
-            Type::Password => "PASSWORD",
-        }
+        self.into()
     }
 }
 

@@ -3,38 +3,28 @@
 use std::net::IpAddr;
 
 /// A listener's security protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString)]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum SecurityProtocol {
     /// No encryption or authentication.
-    Plaintext,
+    Plaintext = 0,
     /// TLS.
-    Ssl,
+    Ssl = 1,
     /// SASL.
-    SaslPlaintext,
+    SaslPlaintext = 2,
     /// SASL over TLS.
-    SaslSsl,
+    SaslSsl = 3,
 }
 
 impl SecurityProtocol {
     /// Parses a name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
-        match name.to_ascii_uppercase().as_str() {
-            "PLAINTEXT" => Some(Self::Plaintext),
-            "SSL" => Some(Self::Ssl),
-            "SASL_PLAINTEXT" => Some(Self::SaslPlaintext),
-            "SASL_SSL" => Some(Self::SaslSsl),
-            _ => None,
-        }
+        name.to_ascii_uppercase().parse().ok()
     }
 
     /// The name in configs.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
+        self.into()
     }
 
     /// Whether it is SSL or SASL_SSL.
@@ -49,12 +39,7 @@ impl SecurityProtocol {
 
     /// The number in registrations (`BrokerRegistrationRequest`, `RegisterBrokerRecord`).
     pub fn protocol_number(self) -> i16 {
-        match self {
-            Self::Plaintext => 0,
-            Self::Ssl => 1,
-            Self::SaslPlaintext => 2,
-            Self::SaslSsl => 3,
-        }
+        self as i16
     }
 }
 

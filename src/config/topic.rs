@@ -10,7 +10,8 @@ use crate::value::{self, Value, invalid};
 const STORED_SEGMENT_BYTES_MIN: i64 = 14;
 
 /// `compression.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 pub enum Compression {
     /// Keeps the producer's codec.
     Producer,
@@ -250,15 +251,7 @@ impl TopicConfig {
 
 fn compression(values: &TopicValues) -> Compression {
     match values.value("compression.type") {
-        Value::Text(name) => match name.as_str() {
-            "producer" => Compression::Producer,
-            "uncompressed" => Compression::Uncompressed,
-            "gzip" => Compression::Gzip,
-            "snappy" => Compression::Snappy,
-            "lz4" => Compression::Lz4,
-            "zstd" => Compression::Zstd,
-            other => panic!("unknown compression.type {other}"),
-        },
+        Value::Text(name) => name.parse().expect("the key allows only these names"),
         other => panic!("compression.type is {other}, not a string"),
     }
 }

@@ -1,7 +1,5 @@
 //! Broker registration, heartbeats and fencing (`ClusterControlManager`, `BrokerHeartbeatManager`).
 
-use std::fmt;
-
 use base::{Instant, NodeId, SortedSet, Uuid};
 use metadata::{Broker, Image, METADATA_VERSION, RESERVED_DIRECTORIES, VersionedRecord};
 use protocol::broker_registration_request::Feature;
@@ -167,23 +165,14 @@ fn endpoint(listener: &protocol::broker_registration_request::Listener) -> Broke
 /// | `Unfenced` | wants shutdown only, and leads a partition | `ControlledShutdown` |
 /// | `Unfenced` | wants shutdown otherwise | `ShutdownNow` |
 /// | `ControlledShutdown` | leads nothing, and all active brokers have seen that | `ShutdownNow` |
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "kebab-case")]
 enum State {
     Fenced,
     Unfenced,
     ControlledShutdown,
+    #[display("shutdown-approved")]
     ShutdownNow,
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            State::Fenced => "fenced",
-            State::Unfenced => "unfenced",
-            State::ControlledShutdown => "controlled-shutdown",
-            State::ShutdownNow => "shutdown-approved",
-        })
-    }
 }
 
 /// Handles BrokerHeartbeat. If the broker is then in controlled shutdown, the caller passes the

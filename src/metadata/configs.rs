@@ -5,42 +5,30 @@ use std::sync::Arc;
 use base::SortedMap;
 
 /// The type of a config resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::FromRepr)]
+#[repr(i8)]
 pub enum ResourceType {
     /// A topic, by its name.
-    Topic,
+    Topic = 2,
     /// A broker, by node id; the empty name is the cluster default.
-    Broker,
+    Broker = 4,
     /// Log levels of a broker; never written to the log.
-    BrokerLogger,
+    BrokerLogger = 8,
     /// A subscription of client metrics.
-    ClientMetrics,
+    ClientMetrics = 16,
     /// A group, by its id.
-    Group,
+    Group = 32,
 }
 
 impl ResourceType {
     /// The protocol code (`ConfigResource.Type`).
     pub fn code(self) -> i8 {
-        match self {
-            ResourceType::Topic => 2,
-            ResourceType::Broker => 4,
-            ResourceType::BrokerLogger => 8,
-            ResourceType::ClientMetrics => 16,
-            ResourceType::Group => 32,
-        }
+        self as i8
     }
 
     /// Parses a protocol code.
     pub fn of_code(code: i8) -> Option<Self> {
-        let all = [
-            ResourceType::Topic,
-            ResourceType::Broker,
-            ResourceType::BrokerLogger,
-            ResourceType::ClientMetrics,
-            ResourceType::Group,
-        ];
-        all.into_iter().find(|resource_type| resource_type.code() == code)
+        Self::from_repr(code)
     }
 }
 

@@ -50,31 +50,25 @@ impl Topic {
 }
 
 /// The leader recovery state (KIP-704).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::FromRepr)]
+#[repr(i8)]
 pub enum LeaderRecovery {
     /// The election was clean, or the leader has recovered since.
     #[default]
-    Recovered,
+    Recovered = 0,
     /// The election was unclean, and the leader has not reported its recovery.
-    Recovering,
+    Recovering = 1,
 }
 
 impl LeaderRecovery {
     /// The protocol code.
     pub fn code(self) -> i8 {
-        match self {
-            LeaderRecovery::Recovered => 0,
-            LeaderRecovery::Recovering => 1,
-        }
+        self as i8
     }
 
     /// Parses a protocol code.
     pub fn of_code(code: i8) -> Option<Self> {
-        match code {
-            0 => Some(LeaderRecovery::Recovered),
-            1 => Some(LeaderRecovery::Recovering),
-            _ => None,
-        }
+        Self::from_repr(code)
     }
 }
 

@@ -59,7 +59,8 @@ pub struct Spike {
 }
 
 /// Why clients have waited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Cause {
     /// A follower acknowledged late, for none of the other causes.
     SlowFollower,
@@ -98,24 +99,7 @@ pub enum Cause {
 impl Cause {
     /// Its name in all output.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::SlowFollower => "slow_follower",
-            Self::SlowNetwork => "slow_network",
-            Self::SlowDisk => "slow_disk",
-            Self::PausedNode => "paused_node",
-            Self::BlockedShard => "blocked_shard",
-            Self::HotShard => "hot_shard",
-            Self::Overload => "overload",
-            Self::Flood => "flood",
-            Self::ShardMove => "shard_move",
-            Self::Quota => "quota",
-            Self::Election => "election",
-            Self::Restart => "restart",
-            Self::CatchingUp => "catching_up",
-            Self::TopicChange => "topic_change",
-            Self::SlowClient => "slow_client",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }
 

@@ -11,7 +11,8 @@ use protocol::{ErrorCode, Str};
 use crate::Latency;
 
 /// A part of a request's time. The stages of a request add up to its total.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Stage {
     /// From the read that completed the request until its admission, and behind the responses to
     /// earlier requests. The time starts after a quota's delay, and after an earlier long poll.
@@ -47,16 +48,7 @@ impl Stage {
 
     /// Its name in labels and JSON.
     pub fn name(self) -> &'static str {
-        match self {
-            Stage::Queue => "queue",
-            Stage::CrossShard => "cross_shard",
-            Stage::Append => "append",
-            Stage::Sync => "sync",
-            Stage::Replication => "replication",
-            Stage::Process => "process",
-            Stage::Send => "send",
-            Stage::Total => "total",
-        }
+        self.into()
     }
 }
 

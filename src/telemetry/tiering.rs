@@ -139,7 +139,8 @@ summable! {
 }
 
 /// Why a partition's closed segments are not being copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum CopyDelay {
     /// The last copy failed because the store was unreachable, slow or overloaded.
     StoreUnavailable,
@@ -170,20 +171,7 @@ pub enum CopyDelay {
 impl CopyDelay {
     /// Its name in metrics and JSON.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::StoreUnavailable => "store_unavailable",
-            Self::StoreDenied => "store_denied",
-            Self::CopyFailed => "copy_failed",
-            Self::MetadataUnavailable => "metadata_unavailable",
-            Self::MetadataMissing => "metadata_missing",
-            Self::OpenTransaction => "open_transaction",
-            Self::Replication => "replication",
-            Self::Quota => "quota",
-            Self::Queued => "queued",
-            Self::Configured => "configured",
-            Self::Disabled => "disabled",
-            Self::Restoring => "restoring",
-        }
+        self.into()
     }
 }
 
@@ -197,7 +185,8 @@ impl TieredPartition {
 }
 
 /// How an operation on the object store failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum StoreFailure {
     /// An object is missing.
     NotFound,
@@ -218,13 +207,7 @@ impl StoreFailure {
 
     /// Its name in metrics and JSON.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::NotFound => "not_found",
-            Self::Corrupt => "corrupt",
-            Self::Denied => "denied",
-            Self::Unavailable => "unavailable",
-            Self::Busy => "busy",
-        }
+        self.into()
     }
 }
 

@@ -6,7 +6,8 @@ use base::{Duration, NodeId, TopicPartition};
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a move does not advance, or cannot begin.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Stall {
     /// There is no leader to copy from.
     #[display("the partition has no leader")]
@@ -70,12 +71,6 @@ impl Stall {
 
     /// Its name in metrics and JSON.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::NoLeader => "no_leader",
-            Self::BrokerDown(_) => "broker_down",
-            Self::DiskFull(_) => "disk_full",
-            Self::NotCatchingUp(_) => "not_catching_up",
-            Self::BelowMinIsr(_) => "below_min_isr",
-        }
+        self.into()
     }
 }
