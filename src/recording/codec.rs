@@ -12,6 +12,9 @@ use crate::model::{
     Recordings, Request, Stages, StallKind,
 };
 
+/// An [`Event::TopicChange`] is stored as an ISR change of this broker. With a code of its own,
+/// release 0.5.0 would reject the whole block, both as a reader and after a rollback.
+const ALL_REPLICAS: i32 = -1;
 const RECORDINGS_MAGIC: &[u8] = b"corelane recordings 1\n";
 
 impl Recordings {
@@ -203,7 +206,13 @@ impl Field for Entry {
     fn read(input: &mut Decoder<'_>) -> Option<Self> {
         input.start_ms = i64::read(input)?.wrapping_add(input.start_ms);
         let (duration_ms, count) = Field::read(input)?;
-        Some(Self { start_ms: input.start_ms, duration_ms, count, event: Field::read(input)? })
+        let event = match Field::read(input)? {
+            Event::IsrChange { partition, broker: ALL_REPLICAS, has_joined } => {
+                Event::TopicChange { partition, is_created: has_joined }
+            }
+            event => event,
+        };
+        Some(Self { start_ms: input.start_ms, duration_ms, count, event })
     }
 }
 
@@ -233,7 +242,8 @@ fields!(Recording: node, data_shards, clock_ahead_ms, complete_since_ms, read_ms
 fields!(Recordings: nodes, missing);
 
 macro_rules! variants {
-    ($type:ty: $($code:literal $name:ident $(($inner:ident))? $({$($field:ident),*})?),*) => {
+    ($type:ty: $($code:literal $name:ident $(($inner:ident))? $({$($field:ident),*})?),*
+     $(; $alias:pat => $stored:expr)?) => {
         impl Field for $type {
             fn write(&self, out: &mut Encoder) {
                 match self {$(
@@ -242,7 +252,7 @@ macro_rules! variants {
                         $($inner.write(out);)?
                         $($($field.write(out);)*)?
                     }
-                )*}
+                )* $($alias => $stored.write(out),)?}
             }
 
             fn read(input: &mut Decoder<'_>) -> Option<Self> {
@@ -274,5 +284,10 @@ variants!(Event:
     9 Demotion { broker, reason },
     10 ShardMove { partition, from, to },
     11 Started,
-    12 Stopping
+    12 Stopping;
+    Self::TopicChange { partition, is_created } => Self::IsrChange {
+        partition: partition.clone(),
+        broker: ALL_REPLICAS,
+        has_joined: *is_created,
+    }
 );

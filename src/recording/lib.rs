@@ -23,9 +23,8 @@ pub use archivist::Archivist;
 pub use file::{FILE_NAME, FileRing, SLOT_BYTES};
 pub use load::{ClientLoad, SATURATED_PERCENT, ShardBusy};
 pub use model::{
-    ALL_REPLICAS, BusyClient, Client, DiskOperation, Entry, Event, Load, Missing, Partition,
-    Recording, Recordings, Request, SHORT_MIN, SHORT_MS_MIN, SLOW_MIN, STALL_MIN, Stages,
-    StallKind, whole_ms,
+    BusyClient, Client, DiskOperation, Entry, Event, Load, Missing, Partition, Recording,
+    Recordings, Request, SHORT_MIN, SHORT_MS_MIN, SLOW_MIN, STALL_MIN, Stages, StallKind, whole_ms,
 };
 pub use page::{Page, Query};
 pub use peak::Peak;

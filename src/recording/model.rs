@@ -13,9 +13,6 @@ pub const STALL_MIN: Duration = Duration::from_millis(50);
 pub const SHORT_MS_MIN: u32 = 2;
 /// [`SHORT_MS_MIN`] as a duration.
 pub const SHORT_MIN: Duration = Duration::from_millis(SHORT_MS_MIN as u64);
-/// The broker of an [`Event::IsrChange`] that stands for created or deleted partitions. Stored
-/// recordings have this form, and a reader drops a whole block if it has an unknown kind of event.
-pub const ALL_REPLICAS: i32 = -1;
 const TEXT_BYTES_MAX: usize = 100;
 
 /// A duration as it is recorded.
@@ -117,10 +114,17 @@ pub enum Event {
     IsrChange {
         /// One of the partitions.
         partition: Partition,
-        /// The broker, or [`ALL_REPLICAS`].
+        /// The broker.
         broker: i32,
         /// False if it has left.
         has_joined: bool,
+    },
+    /// Partitions were created or deleted.
+    TopicChange {
+        /// The last partition of one of their topics.
+        partition: Partition,
+        /// False if they were deleted.
+        is_created: bool,
     },
     /// The metadata quorum has another leader.
     ControllerChange {

@@ -114,6 +114,7 @@ fn partition_mut(event: &mut Event) -> Option<&mut Partition> {
         Event::Load(load) => load.hottest.as_mut().map(|it| &mut it.0),
         Event::LeaderChange { partition, .. }
         | Event::IsrChange { partition, .. }
+        | Event::TopicChange { partition, .. }
         | Event::ShardMove { partition, .. } => Some(partition),
         Event::Stall { .. }
         | Event::DiskWait { .. }

@@ -66,7 +66,7 @@ fn kind(event: &Event) -> usize {
         Event::Fencing { .. } => 2,
         Event::Demotion { .. } => 3,
         Event::LeaderChange { .. } => 4,
-        Event::IsrChange { .. } => 5,
+        Event::IsrChange { .. } | Event::TopicChange { .. } => 5,
         Event::ShardMove { .. } => 6,
         Event::Stall { .. } => 7,
         Event::DiskWait { .. } => 8,
@@ -83,7 +83,7 @@ fn longest_stage(request: &Request) -> usize {
 }
 
 fn are_similar(one: &Event, other: &Event) -> bool {
-    use Event::{IsrChange, LeaderChange, Request, Stall};
+    use Event::{IsrChange, LeaderChange, Request, Stall, TopicChange};
     match (one, other) {
         (Request(a), Request(b)) => {
             (&a.api, a.follower, a.is_from_node) == (&b.api, b.follower, b.is_from_node)
@@ -96,6 +96,7 @@ fn are_similar(one: &Event, other: &Event) -> bool {
         (IsrChange { broker, has_joined, .. }, IsrChange { broker: b, has_joined: joined, .. }) => {
             (broker, has_joined) == (b, joined)
         }
+        (TopicChange { is_created: a, .. }, TopicChange { is_created: b, .. }) => a == b,
         _ => one == other,
     }
 }

@@ -84,7 +84,7 @@ fn sync() -> Event {
 }
 
 /// Each with its bytes after those before it.
-fn events() -> [(Event, &'static [u8]); 13] {
+fn events() -> [(Event, &'static [u8]); 14] {
     let (partition, client) = (|| Partition { topic: "t".into(), index: 1 }, || client("t"));
     let stages = Stages {
         queue: 1,
@@ -133,6 +133,7 @@ fn events() -> [(Event, &'static [u8]); 13] {
             Event::IsrChange { partition: partition(), broker: 2, has_joined: true },
             &[12, 0, 2, 4, 2],
         ),
+        (Event::TopicChange { partition: partition(), is_created: true }, &[12, 0, 2, 1, 2]),
         (Event::ControllerChange { leader: 2 }, &[14, 4]),
         (Event::Fencing { broker: 2, is_fenced: false }, &[16, 4, 0]),
         (Event::Demotion { broker: 2, reason: None }, &[18, 4, 0]),
@@ -144,7 +145,7 @@ fn events() -> [(Event, &'static [u8]); 13] {
 
 #[test]
 fn every_event_keeps_its_bytes() {
-    let (mut entries, mut bytes) = (Vec::new(), vec![26]);
+    let (mut entries, mut bytes) = (Vec::new(), vec![28]);
     for (start_ms, (event, encoded)) in (1..).zip(events()) {
         entries.push(Entry { start_ms, duration_ms: 2, count: 3, event });
         bytes.extend([2, 4, 6].iter().chain(encoded));

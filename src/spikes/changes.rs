@@ -1,7 +1,7 @@
 //! The cluster's nodes, and the changes of its metadata that they have all seen.
 
 use base::{CompactSort, SortedMap};
-use recording::{ALL_REPLICAS, Entry, Event, Recordings};
+use recording::{Entry, Event, Recordings};
 
 use crate::conditions::{Condition, Node};
 use crate::model::{CONTEXT_MS, Cause, Spike};
@@ -68,10 +68,10 @@ impl<'a> Cluster<'a> {
         let from = wait.start_ms.saturating_sub(TOPIC_CHANGE_MS);
         let changes = self.changes.between(from, wait.end_ms()).rev();
         changes.filter(|it| it.count >= TOPIC_CHANGE_PARTITIONS_MIN).find_map(|change| {
-            let Event::IsrChange { broker: ALL_REPLICAS, has_joined, .. } = change.event else {
+            let Event::TopicChange { is_created, .. } = change.event else {
                 return None;
             };
-            let verb = if has_joined { "created" } else { "deleted" };
+            let verb = if is_created { "created" } else { "deleted" };
             let age = wording::time(wait.end_ms().saturating_sub(change.start_ms).max(0));
             let clause = format!("{age} after {} partitions were {verb}", change.count);
             Some(Condition::new(Cause::TopicChange, node, clause))
@@ -193,6 +193,7 @@ fn kind(event: &Event) -> Option<(&'static str, i32, bool)> {
     Some(match event {
         Event::LeaderChange { from, .. } => ("leader", *from, true),
         Event::IsrChange { broker, has_joined, .. } => ("isr", *broker, *has_joined),
+        Event::TopicChange { is_created, .. } => ("topic", 0, *is_created),
         Event::ControllerChange { leader } => ("controller", *leader, true),
         Event::Fencing { broker, is_fenced } => ("fencing", *broker, *is_fenced),
         Event::Demotion { broker, reason } => ("demotion", *broker, reason.is_some()),

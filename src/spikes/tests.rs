@@ -160,6 +160,8 @@ fn event(words: &[&str], ms: u32) -> Event {
         }
         ["left", id] => Event::IsrChange { partition, broker: number(id), has_joined: false },
         ["joined", id] => Event::IsrChange { partition, broker: number(id), has_joined: true },
+        ["created"] => Event::TopicChange { partition, is_created: true },
+        ["deleted"] => Event::TopicChange { partition, is_created: false },
         ["controller", id] => Event::ControllerChange { leader: number(id) },
         ["fenced", id] => Event::Fencing { broker: number(id), is_fenced: true },
         ["demoted", id, why] => Event::Demotion { broker: number(id), reason: Some(why.into()) },

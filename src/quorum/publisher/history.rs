@@ -2,7 +2,7 @@
 
 use base::{Duration, Instant, PartitionIndex};
 use metadata::{Change, Image, Topic, TopicChange};
-use recording::{ALL_REPLICAS, Entry, Event, Partition, Summary};
+use recording::{Entry, Event, Partition, Summary};
 
 /// `topics` is the difference in topics. Any number of partitions gives a few entries.
 pub(super) fn between(
@@ -41,7 +41,7 @@ pub(super) fn between(
 
 /// The entry for the partitions that a change has created or deleted, if there are any.
 fn resizing(now: Instant, change: &TopicChange) -> Option<Entry> {
-    let (topic, count, has_joined) = match change {
+    let (topic, count, is_created) = match change {
         TopicChange::Added(topic) => (topic, topic.partitions.len(), true),
         TopicChange::Removed(topic) => (topic, topic.partitions.len(), false),
         TopicChange::Changed { old, new } => {
@@ -50,7 +50,7 @@ fn resizing(now: Instant, change: &TopicChange) -> Option<Entry> {
     };
     let last = PartitionIndex(topic.partitions.len() as i32 - 1);
     let partition = Partition::new(Some(&topic.name), last);
-    let event = Event::IsrChange { partition, broker: ALL_REPLICAS, has_joined };
+    let event = Event::TopicChange { partition, is_created };
     (count > 0).then(|| Entry { count: count as u32, ..Entry::new(now, Duration::ZERO, event) })
 }
 
@@ -102,9 +102,9 @@ mod tests {
             Vec::from_iter(entries.into_iter().map(|it| (it.count, it.event)))
         };
         let (before, partition) = (image(&[1, 2]), || Partition { topic: "t".into(), index: 0 });
-        let resized = |has_joined| {
+        let resized = |is_created| {
             let partition = Partition { index: 9_999, ..partition() };
-            [(10_000, Event::IsrChange { partition, broker: ALL_REPLICAS, has_joined })]
+            [(10_000, Event::TopicChange { partition, is_created })]
         };
         assert_eq!(events(&image_of([]), &before), resized(true));
         assert_eq!(events(&before, &image_of([])), resized(false));
