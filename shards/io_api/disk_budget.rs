@@ -11,12 +11,13 @@ use std::sync::Arc;
 
 use base::{Burst, Duration, Instant, Locked, SharedRate};
 use smart_default::SmartDefault;
+use strum::VariantArray;
 
 /// A smaller operation is charged as this many bytes, because volumes also limit their operations.
 pub const OPERATION_BYTES_MIN: usize = 64 << 10;
 
 /// A kind of background work.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum WorkClass {
     /// The reads for fetches that miss the page cache.
     Readahead,
@@ -36,15 +37,7 @@ pub enum WorkClass {
 
 impl WorkClass {
     /// In the order of their declaration.
-    pub const ALL: [Self; 7] = [
-        Self::Readahead,
-        Self::Compaction,
-        Self::Repairs,
-        Self::Checks,
-        Self::Uploads,
-        Self::Removals,
-        Self::Checkpoints,
-    ];
+    pub const ALL: [Self; 7] = *Self::VARIANTS.as_array().expect("it has every variant");
 
     /// Whether the class may use the shared rate. Removals and checkpoints stay at their floors:
     /// they gain nothing from ending early, and their cost is not in the bytes that they transfer.

@@ -6,6 +6,7 @@
 use std::fmt::Write;
 
 use base::NodeId;
+use strum::VariantArray;
 
 /// The subscription that holds a [`PlanStatus`].
 pub const PLAN_RESOURCE: &str = "__corelane_plan";
@@ -26,7 +27,7 @@ pub fn maintenance_resource(broker: NodeId, page: usize) -> String {
 }
 
 /// The stage of a command's plan.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case")]
 pub enum PlanState {
     /// Moves advance.
@@ -45,14 +46,7 @@ pub enum PlanState {
 }
 
 impl PlanState {
-    const ALL: [Self; 6] = [
-        Self::Running,
-        Self::Stalled,
-        Self::Abandoned,
-        Self::Completed,
-        Self::Cancelled,
-        Self::Failed,
-    ];
+    const ALL: [Self; 6] = *Self::VARIANTS.as_array().expect("it has every variant");
 
     /// Its name in records and JSON.
     pub fn name(self) -> &'static str {

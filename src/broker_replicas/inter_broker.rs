@@ -15,11 +15,12 @@ use network::{
     BrokerIdentity, LogLimits, PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers,
 };
 use protocol::{ApiKey, Str};
+use strum::VariantArray;
 
 use crate::context::Context;
 
 /// The purpose of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, VariantArray)]
 pub enum Channel {
     /// Replica fetches.
     Fetcher,
@@ -55,23 +56,7 @@ pub enum Channel {
 
 impl Channel {
     /// In the order of their discriminants.
-    pub const ALL: [Self; 15] = [
-        Self::Fetcher,
-        Self::CatchUp,
-        Self::Markers,
-        Self::Verification,
-        Self::ShareState,
-        Self::DeadLetters,
-        Self::EndOffsets,
-        Self::Handover,
-        Self::LogStarts,
-        Self::RemoteMetadataWrites,
-        Self::RemoteMetadataReads,
-        Self::Rebuild,
-        Self::OutOfRange,
-        Self::Repair,
-        Self::Retest,
-    ];
+    pub const ALL: [Self; 15] = *Self::VARIANTS.as_array().expect("it has every variant");
 
     fn is_fetcher(self) -> bool {
         matches!(self, Self::Fetcher | Self::CatchUp)

@@ -2,6 +2,7 @@
 #![deny(clippy::indexing_slicing)]
 
 use protocol::ApiKey;
+use strum::VariantArray;
 
 /// How much of a frame classification needs: the header, with the start of the client id.
 pub(crate) const HEADER_PREFIX_BYTES: usize = 48;
@@ -18,7 +19,7 @@ pub enum Role {
 }
 
 /// What a request may have to wait for. No class waits for itself while it holds memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub enum Class {
     /// Between nodes: replication, raft, broker heartbeats, ISR changes.
     Cluster,
@@ -45,19 +46,7 @@ pub enum Class {
 }
 
 impl Class {
-    pub(crate) const ALL: [Class; 11] = [
-        Class::Cluster,
-        Class::Marker,
-        Class::Verification,
-        Class::ShareState,
-        Class::Handshake,
-        Class::Heartbeat,
-        Class::Produce,
-        Class::Fetch,
-        Class::Group,
-        Class::Query,
-        Class::Controller,
-    ];
+    pub(crate) const ALL: [Self; 11] = *Self::VARIANTS.as_array().expect("it has every variant");
     /// How many classes are not [between nodes](Class::is_between_nodes).
     pub(crate) const CLIENT_COUNT: usize = Self::ALL.len() - Class::Handshake as usize;
 

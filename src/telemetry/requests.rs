@@ -7,11 +7,14 @@ use base::{
     Duration, Instant, NodeId, PartitionIndex, Principal, ShardId, TopicId, TopicPartition,
 };
 use protocol::{ErrorCode, Str};
+use strum::VariantArray;
 
 use crate::Latency;
 
 /// A part of a request's time. The stages of a request add up to its total.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
+)]
 #[strum(serialize_all = "snake_case")]
 pub enum Stage {
     /// From the read that completed the request until its admission, and behind the responses to
@@ -35,16 +38,7 @@ pub enum Stage {
 
 impl Stage {
     /// All stages, in the order in which a request passes them.
-    pub const ALL: [Stage; 8] = [
-        Stage::Queue,
-        Stage::CrossShard,
-        Stage::Append,
-        Stage::Sync,
-        Stage::Replication,
-        Stage::Process,
-        Stage::Send,
-        Stage::Total,
-    ];
+    pub const ALL: [Self; 8] = *Self::VARIANTS.as_array().expect("it has every variant");
 
     /// Its name in labels and JSON.
     pub fn name(self) -> &'static str {
