@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use io_api::{FileEffect, FileRef, IoError, IoResult};
+use io_api::{FileEffect, FileOutcome, IoResult};
 use records::Crc;
 
 use super::entry::ProducerState;
 use super::idle::IdleEntry;
 use super::snapshot::{CRC_AT, ENTRY_BYTES, SLICE_ENTRIES, header, put_entry};
 use crate::atomic_file::AtomicFile;
+use crate::procedure::{Files, Group, Procedure};
 
 /// The producers at one offset.
 #[derive(Clone, Debug)]
@@ -32,23 +33,8 @@ pub(crate) struct Frozen {
 /// Replaces a snapshot atomically.
 #[derive(Debug)]
 pub(crate) enum SnapshotWriter {
-    Slicing(Box<Slices>),
-    Completing(AtomicFile),
-}
-
-/// The progress through the temporary file.
-#[derive(Debug)]
-pub(crate) struct Slices {
-    path: PathBuf,
-    temporary: FileRef,
-    content: Arc<Frozen>,
-    /// The active producers and the chunks of idle ones that are written.
-    written: (usize, usize),
-    has_written_earlier: bool,
-    position: u64,
-    crc: Crc,
-    outstanding: u8,
-    error: Option<IoError>,
+    Whole(AtomicFile),
+    Sliced(Procedure<(), IoResult<()>>),
 }
 
 impl SnapshotWriter {
@@ -59,31 +45,14 @@ impl SnapshotWriter {
         token: T,
         out: &mut Vec<FileEffect<T>>,
     ) -> Self {
-        let content = match content {
+        match content {
             SnapshotContent::Formatted(bytes) => {
-                return Self::Completing(AtomicFile::replace(path, bytes, token, out));
+                Self::Whole(AtomicFile::replace(path, bytes, token, out))
             }
-            SnapshotContent::Frozen(content) => content,
-        };
-        let (temporary, header) = (AtomicFile::temporary_of(&path), header(content.count));
-        let (position, mut crc) = (header.len() as u64, Crc::default());
-        crc.update(&header[CRC_AT.end..]);
-        let (file, parts) = (temporary.clone(), vec![Bytes::from(header)]);
-        out.push(FileEffect::Truncate { token, file: file.clone(), length: 0 });
-        out.push(FileEffect::Write { token, file, position: 0, parts });
-        let (written, outstanding, error) = ((0, 0), 2, None);
-        let slices = Slices {
-            path,
-            temporary,
-            content,
-            written,
-            has_written_earlier: false,
-            position,
-            crc,
-            outstanding,
-            error,
-        };
-        Self::Slicing(Box::new(slices))
+            SnapshotContent::Frozen(content) => Self::Sliced(with_token(token, out, |out| {
+                Procedure::start(drop, |files| write(files, path, content), out)
+            })),
+        }
     }
 
     /// Takes the outcome of one of its effects. Returns whether the new file is durable. After an
@@ -94,55 +63,72 @@ impl SnapshotWriter {
         token: T,
         out: &mut Vec<FileEffect<T>>,
     ) -> IoResult<bool> {
-        let slices = match self {
-            Self::Completing(file) => return file.on_done(result, token, out),
-            Self::Slicing(slices) => slices,
-        };
-        slices.error = slices.error.take().or(result.err());
-        slices.outstanding -= 1;
-        if slices.outstanding > 0 {
-            return Ok(false);
+        match self {
+            Self::Whole(file) => file.on_done(result, token, out),
+            Self::Sliced(procedure) => {
+                let result = with_token(token, out, |out| {
+                    procedure.on_file(0, FileOutcome::Done(result), out)
+                });
+                Ok(result.transpose()?.is_some())
+            }
         }
-        if let Some(error) = slices.error.take() {
-            return Err(error);
-        }
-        if !slices.write_next(token, out) {
-            let crc = Bytes::copy_from_slice(&slices.crc.value().to_be_bytes());
-            let (path, temporary) = (slices.path.clone(), slices.temporary.clone());
-            let last = (CRC_AT.start as u64, crc);
-            *self = Self::Completing(AtomicFile::complete(path, temporary, last, token, out));
-        }
-        Ok(false)
     }
 }
 
-impl Slices {
-    /// Returns false if all entries are written.
-    fn write_next<T: Copy>(&mut self, token: T, out: &mut Vec<FileEffect<T>>) -> bool {
-        let (mut bytes, (active, chunks)) = (Vec::new(), &mut self.written);
-        for state in self.content.active[*active..].iter().take(SLICE_ENTRIES) {
-            put_entry(&mut bytes, state);
-            *active += 1;
-        }
-        while bytes.len() < SLICE_ENTRIES * ENTRY_BYTES
-            && let Some(chunk) = self.content.idle.get(*chunks)
-        {
-            chunk.iter().for_each(|entry| put_entry(&mut bytes, &entry.state()));
-            *chunks += 1;
-        }
-        if bytes.is_empty() && !std::mem::replace(&mut self.has_written_earlier, true) {
-            self.content.earlier.iter().for_each(|batch| put_entry(&mut bytes, batch));
-        }
-        if bytes.is_empty() {
-            return false;
-        }
-        self.crc.update(&bytes);
-        let (file, position, length) = (self.temporary.clone(), self.position, bytes.len() as u32);
-        let parts = vec![Bytes::from(bytes)];
-        out.push(FileEffect::Write { token, file: file.clone(), position, parts });
+fn with_token<T: Copy, R>(
+    token: T,
+    out: &mut Vec<FileEffect<T>>,
+    step: impl FnOnce(&mut Group) -> R,
+) -> R {
+    let mut group = Group::new();
+    let result = step(&mut group);
+    out.extend(group.into_iter().map(|effect| effect.map(|()| token)));
+    result
+}
+
+async fn write(files: Files, path: PathBuf, content: Arc<Frozen>) -> IoResult<()> {
+    let (file, header) = (AtomicFile::temporary_of(&path), header(content.count));
+    let write_at = |position, bytes: Vec<u8>| FileEffect::Write {
+        token: (),
+        file: file.clone(),
+        position,
+        parts: vec![bytes.into()],
+    };
+    let (mut position, mut crc) = (header.len() as u64, Crc::default());
+    crc.update(&header[CRC_AT.end..]);
+    let truncation = FileEffect::Truncate { token: (), file: file.clone(), length: 0 };
+    files.all(vec![truncation, write_at(0, header)], FileOutcome::done).await?;
+    for bytes in content.slices() {
+        crc.update(&bytes);
+        let length = bytes.len() as u32;
         // The final sync would otherwise queue the whole file ahead of the disk's appends.
-        out.push(FileEffect::WriteBack { token, file, position, length });
-        (self.position, self.outstanding) = (position + u64::from(length), 2);
-        true
+        let write_back = FileEffect::WriteBack { token: (), file: file.clone(), position, length };
+        files.all(vec![write_at(position, bytes), write_back], FileOutcome::done).await?;
+        position += u64::from(length);
+    }
+    let last = (CRC_AT.start as u64, Bytes::copy_from_slice(&crc.value().to_be_bytes()));
+    let mut group = Group::new();
+    let mut replacement = AtomicFile::complete(path, file, last, (), &mut group);
+    files.drive(group, |result, out| replacement.on_done(result, (), out)).await
+}
+
+impl Frozen {
+    /// Formats the active producers, then the idle ones, and then the earlier batches.
+    fn slices(&self) -> impl Iterator<Item = Vec<u8>> {
+        let (mut active, mut idle, mut earlier) =
+            (self.active.iter(), self.idle.iter(), self.earlier.iter());
+        std::iter::from_fn(move || {
+            let mut bytes = Vec::new();
+            active.by_ref().take(SLICE_ENTRIES).for_each(|state| put_entry(&mut bytes, state));
+            while bytes.len() < SLICE_ENTRIES * ENTRY_BYTES
+                && let Some(chunk) = idle.next()
+            {
+                chunk.iter().for_each(|entry| put_entry(&mut bytes, &entry.state()));
+            }
+            if bytes.is_empty() {
+                earlier.by_ref().for_each(|batch| put_entry(&mut bytes, batch));
+            }
+            (!bytes.is_empty()).then_some(bytes)
+        })
     }
 }
