@@ -110,7 +110,7 @@ pub fn stray_directory_name(partition: &TopicPartition, unique: Uuid) -> String 
 /// The directory name of a future replica (`LocalLog.logFutureDirName`). `None` if it is too long:
 /// the topic cannot be truncated, because only the name identifies the partition.
 pub fn future_directory_name(partition: &TopicPartition, unique: Uuid) -> Option<String> {
-    let name = format!("{partition}.{}{FUTURE_SUFFIX}", hex(unique));
+    let name = format!("{partition}.{}{FUTURE_SUFFIX}", base::hex(&unique.0));
     (name.len() <= NAME_BYTES_MAX).then_some(name)
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn may_be_shortened(name: &str) -> bool {
 /// The name of a set-aside file whose topic is deleted. If it is too long, it loses its start,
 /// because the end is what distinguishes the files of a topic.
 pub(crate) fn deleted_file_name(name: &str, id: Uuid) -> String {
-    let name = format!("{name}.{}{DELETE_SUFFIX}", hex(id));
+    let name = format!("{name}.{}{DELETE_SUFFIX}", base::hex(&id.0));
     name[name.ceil_char_boundary(name.len().saturating_sub(NAME_BYTES_MAX))..].to_owned()
 }
 
@@ -150,12 +150,8 @@ pub(crate) fn parse_deletion_time(name: &str) -> Option<DeletionTime> {
     DeletionTime::of_id(u128::from_str_radix(id, 16).ok()?)
 }
 
-fn hex(unique: Uuid) -> String {
-    format!("{:032x}", u128::from_be_bytes(unique.0))
-}
-
 fn suffixed_name(partition: &TopicPartition, unique: Uuid, extension: &str) -> String {
-    name_with_topic(partition, &[&hex(unique), extension].concat())
+    name_with_topic(partition, &[&base::hex(&unique.0), extension].concat())
 }
 
 fn name_with_topic(partition: &TopicPartition, ending: &str) -> String {

@@ -11,7 +11,7 @@ mod disks;
 use std::fs;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use cluster_query::Collector;
 use console::{
@@ -48,7 +48,7 @@ pub(crate) fn start(plan: &NodePlan, tls: Arc<tls::Registry>) -> Result<Option<M
         version: build_info::VERSION,
         commit: build_info::COMMIT,
         features: build_info::FEATURES,
-        started_ms: wall_ms(),
+        started_ms: client::now_ms(),
         min_isr: min_isr.and_then(|it| it.parse().ok()).unwrap_or(1),
     };
     let disks = Disks::watch(directories::paths(config))
@@ -190,15 +190,11 @@ impl Observer {
         });
         Sample {
             identity: Arc::clone(&self.identity),
-            wall_ms: wall_ms(),
+            wall_ms: client::now_ms(),
             uptime,
             threads: threads.collect(),
             report_ages: shards.iter().map(|shard| shard.age).collect(),
             node: NodeReport::new(shards.into_iter().filter_map(|shard| shard.report)),
         }
     }
-}
-
-fn wall_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }

@@ -4,7 +4,6 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::{Random, Uuid};
 use config::BrokerConfig;
@@ -80,7 +79,7 @@ pub(crate) fn apply(
             formatted.push((path, found));
         }
     }
-    let now_ms = now_ms();
+    let now_ms = client::now_ms();
     let date = java_date(now_ms);
     let request = FormatRequest {
         config,
@@ -139,12 +138,6 @@ fn make_directory(path: &Path) -> std::io::Result<()> {
     make_directory(parent)?;
     fs::create_dir(path)?;
     fs::File::open(parent)?.sync_all()
-}
-
-#[allow(clippy::disallowed_methods)] // Formatting runs outside the shards.
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Formats a time like Java's `Date` in UTC: `Mon Nov 30 23:56:08 UTC 2026`.

@@ -55,3 +55,8 @@ pub use session::{Layout, PartitionInfo, Session, connect_broker};
 pub use software::{KAFKA_3_9_LEVEL, Software, broker_version};
 pub use text::read_text;
 pub use transport::{ClientSettings, Stream, join_address};
+
+/// This machine's time, in milliseconds since 1970.
+pub fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64)
+}

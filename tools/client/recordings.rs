@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use base::{CompactSort, SortedMap};
 use protocol::extensions::RECORDING_TAG;
@@ -12,7 +12,7 @@ use recording::{Missing, Page, Query, Recording, Recordings};
 
 use crate::error::{check, is_unsupported};
 use crate::session::Route;
-use crate::{Client, ClientSettings, Error, Result, Session, join_address, requests};
+use crate::{Client, ClientSettings, Error, Result, Session, join_address, now_ms, requests};
 
 /// A full recording has a quarter of this.
 const PAGES_MAX: usize = 1_440;
@@ -118,10 +118,6 @@ fn missing(error: &Error) -> Missing {
 
 fn malformed() -> Missing {
     Missing::Unreachable("its recording is malformed".into())
-}
-
-fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64)
 }
 
 /// A thread for each node. One that misses the deadline is left to its own timeouts.

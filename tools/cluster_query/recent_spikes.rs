@@ -1,7 +1,7 @@
 //! The latency spikes on the console's chart.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use recording::Missing;
 use spikes::{Explanation, Query, THRESHOLD_MS};
@@ -34,7 +34,7 @@ impl RecentSpikes {
 }
 
 fn read(targets: Vec<Target>) -> Explanation {
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+    let now_ms = client::now_ms();
     let range = now_ms - RANGE_MS..now_ms;
     let query = Query { range, threshold_ms: THRESHOLD_MS, spikes_max: SPIKES_MAX };
     let (mut nodes, mut skipped) = (Vec::new(), Vec::new());

@@ -13,7 +13,7 @@
 use std::net::Shutdown;
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use base::SortedMap;
 use client::{Client, ClientSettings, Error, ErrorKind, Result, Session, join_address};
@@ -172,7 +172,7 @@ impl Connections {
 fn read(queries: &mut [Query]) -> Round {
     let mut duration = in_parallel(queries, Query::read_groups);
     let read_at = Instant::now();
-    let time_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+    let time_ms = client::now_ms();
     duration += in_parallel(queries, Query::read_partitions);
     duration += in_parallel(queries, Query::read_transactions);
     Round { snapshot: Snapshot { time_ms, ..Snapshot::default() }, read_at, duration }

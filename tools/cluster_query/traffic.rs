@@ -1,7 +1,5 @@
 //! The recent traffic of a broker.
 
-use std::time::SystemTime;
-
 use bytes::Bytes;
 use client::{Client, Result};
 use cluster_state::Traffic;
@@ -19,7 +17,7 @@ pub(crate) fn traffic(client: &mut Client) -> Result<Option<Traffic>> {
     let unknown_tags = UnknownTags(vec![(TRAFFIC_TAG, Bytes::new())]);
     let response =
         client.call(&DescribeLogDirsRequest { topics: Some(Vec::new()), unknown_tags })?;
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+    let now_ms = client::now_ms();
     let field = response.unknown_tags.get(TRAFFIC_TAG);
     Ok(field.and_then(|field| Traffic::decode(field, now_ms)))
 }

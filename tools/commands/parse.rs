@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub(crate) use client::now_ms;
 use client::units;
 
 /// Smaller numbers are more likely seconds, years or dates than milliseconds before March 1973.
@@ -33,10 +34,6 @@ pub(crate) fn time(text: &str) -> Result<i64, &'static str> {
         "expected a time with its zone (2026-01-31T08:00:00Z, 2026-01-31T09:00:00+01:00), \
          a UTC date (2026-01-31), an age (15m, 2h, 7d) or milliseconds since 1970",
     )
-}
-
-pub(crate) fn now_ms() -> i64 {
-    epoch_ms(SystemTime::now()).unwrap_or(0)
 }
 
 fn time_at(text: &str, now_ms: i64) -> Option<i64> {

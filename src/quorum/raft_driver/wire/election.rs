@@ -11,7 +11,7 @@ use protocol::{
 };
 use raft::{EpochOffset, ReplicaKey, Reply, ReplyBody, RequestBody, VoterEndpoint};
 
-use super::{Decoded, Response, Status};
+use super::{Decoded, Response, Status, raft_request};
 
 /// The only partition of the request, if that is the one of the metadata log.
 macro_rules! partition_of {
@@ -75,10 +75,6 @@ macro_rules! status_in {
         let host_port = endpoint.map(|endpoint| (Arc::from(&*endpoint.host), endpoint.port));
         Status::read($response.error_code, leader, host_port)
     }};
-}
-
-fn raft_request(cluster_id: Option<&str>, body: RequestBody) -> Decoded {
-    Ok(raft::Request { cluster_id: cluster_id.map(Into::into), body })
 }
 
 /// The addressed replica, if the version has one.

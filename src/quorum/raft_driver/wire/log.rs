@@ -14,7 +14,7 @@ use raft::{
     SnapshotContent,
 };
 
-use super::{Decoded, Response, Status};
+use super::{Decoded, Response, Status, raft_request};
 
 /// The first version of Fetch with the epochs that raft needs.
 const FETCH_FIRST_VERSION: i16 = 12;
@@ -60,8 +60,7 @@ pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
         bytes_max: u32::try_from(request.max_bytes).unwrap_or(0),
         high_watermark,
     };
-    let cluster_id = request.cluster_id.as_deref().map(Into::into);
-    Ok(raft::Request { cluster_id, body: RequestBody::Fetch(fetch) })
+    raft_request(request.cluster_id.as_deref(), RequestBody::Fetch(fetch))
 }
 
 pub(super) fn fetch(cluster_id: Option<&str>, fetch: &raft::FetchRequest) -> FetchRequest {
@@ -219,7 +218,7 @@ pub(super) fn decode_snapshot(request: &FetchSnapshotRequest, _version: i16) -> 
         position: partition.position,
         bytes_max: request.max_bytes,
     };
-    Ok(raft::Request { cluster_id: request.cluster_id.as_deref().map(Into::into), body })
+    raft_request(request.cluster_id.as_deref(), body)
 }
 
 pub(super) fn fetch_snapshot(

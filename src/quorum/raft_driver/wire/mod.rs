@@ -183,6 +183,10 @@ pub(crate) fn decode_clock(response: &PeerResponse, reply: &Reply) -> Option<Clo
     Some(ClockVerdict::read(&response.decode::<FetchRequest>().ok()?.unknown_tags))
 }
 
+fn raft_request(cluster_id: Option<&str>, body: raft::RequestBody) -> Decoded {
+    Ok(raft::Request { cluster_id: cluster_id.map(Into::into), body })
+}
+
 fn convert<R: Request>(
     response: &PeerResponse,
     reply: impl FnOnce(R::Response) -> Reply,

@@ -12,14 +12,10 @@ use protocol::{
 };
 use raft::{LeaderInfo, ReplicaKey, Reply, ReplyBody, RequestBody, Voter, VoterEndpoint};
 
-use super::{Decoded, Response, Status, rejection_of};
+use super::{Decoded, Response, Status, raft_request, rejection_of};
 
 /// The feature that a new voter must support.
 const KRAFT_VERSION: &str = "kraft.version";
-
-fn raft_request(cluster_id: Option<&Str>, body: RequestBody) -> Decoded {
-    Ok(raft::Request { cluster_id: cluster_id.map(|id| (&**id).into()), body })
-}
 
 pub(super) fn decode_add(request: &AddRaftVoterRequest, version: i16) -> Decoded {
     let voter = ReplicaKey { id: NodeId(request.voter_id), directory: request.voter_directory_id };
@@ -28,7 +24,7 @@ pub(super) fn decode_add(request: &AddRaftVoterRequest, version: i16) -> Decoded
         endpoints: listeners_in!(request.listeners),
         ack_when_committed: version == 0 || request.ack_when_committed,
     };
-    raft_request(request.cluster_id.as_ref(), body)
+    raft_request(request.cluster_id.as_deref(), body)
 }
 
 pub(super) fn add(
@@ -74,7 +70,7 @@ pub(super) fn add_reply(response: &AddRaftVoterResponse) -> Reply {
 
 pub(super) fn decode_remove(request: &RemoveRaftVoterRequest, _version: i16) -> Decoded {
     let voter = ReplicaKey { id: NodeId(request.voter_id), directory: request.voter_directory_id };
-    raft_request(request.cluster_id.as_ref(), RequestBody::RemoveVoter { voter })
+    raft_request(request.cluster_id.as_deref(), RequestBody::RemoveVoter { voter })
 }
 
 pub(super) fn remove(cluster_id: Option<&str>, voter: ReplicaKey) -> RemoveRaftVoterRequest {
@@ -106,7 +102,7 @@ pub(super) fn decode_update(request: &UpdateRaftVoterRequest, _version: i16) -> 
         kraft_versions: (versions.min_supported_version, versions.max_supported_version),
     };
     let epoch = LeaderEpoch(request.current_leader_epoch);
-    raft_request(request.cluster_id.as_ref(), RequestBody::UpdateVoter { epoch, voter })
+    raft_request(request.cluster_id.as_deref(), RequestBody::UpdateVoter { epoch, voter })
 }
 
 pub(super) fn update(
