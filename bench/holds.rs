@@ -1,7 +1,6 @@
 //! How long costly requests hold a shard, and how long a bystander waits meanwhile.
 
 mod bystander;
-mod probe;
 mod sweep;
 
 use std::path::Path;
@@ -63,6 +62,7 @@ mod batches;
 mod coverage;
 mod nodes;
 mod tokens;
+mod turns;
 
 /// Runs all requests on one node, each for `size` partitions, groups or users, and passes a
 /// Markdown table to `print`, line by line.

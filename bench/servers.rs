@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::Client;
-use harness::{Jvm, Member, Process, Program, Properties, Proxy, Roles, kafka};
+use harness::{Jvm, Member, Program, Properties, Proxy, Roles, kafka};
 
 use crate::machine::on_server_core;
 use crate::volume::Volume;
@@ -181,8 +181,8 @@ impl Server {
         self.node.data()
     }
 
-    pub(crate) fn process(&self) -> &Process {
-        self.node.process.as_ref().expect("only a running server is measured")
+    pub(crate) fn log_file(&self) -> PathBuf {
+        self.node.log_file()
     }
 }
 

@@ -9,14 +9,14 @@ use client::{Client, ClientSettings};
 use protocol::{ErrorCode, Request};
 
 use super::bystander::Bystander;
-use super::probe::{self, Probe};
+use super::turns::Turns;
 use crate::machine::pin_client;
 use crate::servers::Server;
 
-/// The work that a request leaves behind counts for its row, until the shards have had no long hold
+/// The work that a request leaves behind counts for its row, until the shards have had no long turn
 /// for this time. Later work counts for the next row.
 const QUIET_TIME: Duration = Duration::from_millis(150);
-const LONG_HOLD: Duration = Duration::from_millis(2);
+const LONG_TURN: Duration = Duration::from_millis(2);
 const QUIET_ATTEMPTS_MAX: usize = 20;
 const WORST_ROWS: usize = 5;
 const HEADER: &str = "| Request | Data shard, ms | Quorum shard, ms | Bystander's p99, ms \
@@ -28,8 +28,7 @@ pub(super) struct Sweep<'a> {
     pub(super) size: usize,
     /// The error that the next request must get, if any.
     pub(super) expected_error: Option<ErrorCode>,
-    /// The data shard's and the quorum shard's.
-    probes: [Probe; 2],
+    turns: Turns,
     bystander: Bystander,
     /// With the bystander's longest wait.
     rows: Vec<(Duration, String)>,
@@ -42,20 +41,18 @@ impl<'a> Sweep<'a> {
         size: usize,
         print: &'a mut dyn FnMut(&str),
     ) -> Result<Self, String> {
-        let (pid, address) = (&server.process().pid().to_string(), &server.address().to_string());
+        let address = &server.address().to_string();
         // Opening 10,000 logs can outlast the default timeout.
         let settings = &ClientSettings::default().with_timeout(Duration::from_secs(120));
         // Otherwise building a request would preempt the data shard, and delay the bystander.
         pin_client();
         let bystander = Bystander::start(Client::open(address, settings)?)?;
-        probe::lower_priority(pid)?;
-        let probes = [
-            Probe::start(pid, "core-0", server.address())?,
-            Probe::start(pid, "core-1", server.controller_address())?,
-        ];
+        let mut client = Client::open(address, settings)?;
+        let turns = Turns::start(server, &mut client)?;
+        // The shards adopt the log level within this time.
+        thread::sleep(QUIET_TIME);
         print(HEADER);
-        let client = Client::open(address, settings)?;
-        Ok(Self { client, size, expected_error: None, probes, bystander, rows: Vec::new(), print })
+        Ok(Self { client, size, expected_error: None, turns, bystander, rows: Vec::new(), print })
     }
 
     pub(super) fn measure<R: Request<Response: Debug>>(
@@ -88,12 +85,11 @@ impl<'a> Sweep<'a> {
         }
     }
 
-    /// Prints the longest holds and the bystander's waits since the previous row.
+    /// Prints the longest turns and the bystander's waits since the previous row.
     pub(super) fn report(&mut self, label: &str) -> Result<(), String> {
-        let (holds, waits) = self.await_quiet()?;
-        let [data, quorum, p99, longest] =
-            [holds[0], holds[1], waits[0], waits[1]].map(|it| it.as_secs_f64() * 1e3);
-        let row = format!("| {label} | {data:.1} | {quorum:.1} | {p99:.1} | {longest:.1} |");
+        let (turns, waits) = self.await_quiet()?;
+        let [data, quorum, p99, longest] = [turns[0], turns[1], waits[0], waits[1]].map(cell);
+        let row = format!("| {label} | {data} | {quorum} | {p99} | {longest} |");
         (self.print)(&row);
         self.rows.push((waits[1], row));
         Ok(())
@@ -123,17 +119,21 @@ impl<'a> Sweep<'a> {
         self.rows.iter().take(WORST_ROWS).for_each(|(_, row)| (self.print)(row));
     }
 
-    /// The longest hold of each shard, and the bystander's p99 and longest wait.
+    /// The longest turn of each shard, and the bystander's p99 and longest wait.
     fn await_quiet(&mut self) -> Result<([Duration; 2], [Duration; 2]), String> {
         let mut longest = [Duration::ZERO; 2];
         for _ in 0..QUIET_ATTEMPTS_MAX {
             thread::sleep(QUIET_TIME);
-            let holds = [self.probes[0].take_longest()?, self.probes[1].take_longest()?];
-            longest = [0, 1].map(|shard| longest[shard].max(holds[shard]));
-            if holds.iter().all(|it| *it < LONG_HOLD) {
+            let turns = self.turns.take_longest()?;
+            longest = [0, 1].map(|shard| longest[shard].max(turns[shard]));
+            if turns.iter().all(|it| *it < LONG_TURN) {
                 break;
             }
         }
         Ok((longest, self.bystander.take_waits()?))
     }
+}
+
+fn cell(time: Duration) -> String {
+    if time.is_zero() { "< 1".to_owned() } else { format!("{:.1}", time.as_secs_f64() * 1e3) }
 }

@@ -8,6 +8,9 @@ use crate::counters::Counters;
 
 /// Reading the CPU time is a system call, so this much busy time lies between two readings.
 const CPU_READING_NANOS: u64 = 5_000_000;
+const SHORT_NANOS_MIN: u64 = SHORT_MIN.as_nanos() as u64;
+/// At the log level TRACE, each turn with this much CPU time is logged.
+const TRACED_NANOS_MIN: u64 = 1_000_000;
 
 /// Counts the time of turns. Spinning, polling and sleeping are idle time.
 #[derive(Debug)]
@@ -18,6 +21,10 @@ pub(crate) struct LoadMeter {
     /// The thread's CPU time and busy time in nanoseconds, at a recent moment.
     reading: (u64, u64),
     cpu_nanos: fn() -> u64,
+    /// Shorter turns only count as busy time. It is 0 while turns are traced.
+    examined_nanos_min: u64,
+    /// The thread's CPU time at the end of the last traced turn.
+    traced_cpu_nanos: u64,
     /// Of the turns, and of their delays.
     peak: Peak,
     /// See [`io_api::IoSample::turn_delay`].
@@ -28,9 +35,18 @@ pub(crate) struct LoadMeter {
 
 impl LoadMeter {
     pub(crate) fn new(recorder: Recorder, shards: Vec<ShardId>) -> Self {
-        let (due, cpu_nanos) = (Instant::FAR_FUTURE, uring::thread_cpu_nanos);
-        let (peak, delay) = (Peak::default(), Duration::ZERO);
-        Self { turn_started: None, due, reading: (0, 0), cpu_nanos, peak, delay, recorder, shards }
+        Self {
+            turn_started: None,
+            due: Instant::FAR_FUTURE,
+            reading: (0, 0),
+            cpu_nanos: uring::thread_cpu_nanos,
+            examined_nanos_min: SHORT_NANOS_MIN,
+            traced_cpu_nanos: 0,
+            peak: Peak::default(),
+            delay: Duration::ZERO,
+            recorder,
+            shards,
+        }
     }
 
     /// Also ends the previous turn, unless the core was idle in between.
@@ -49,8 +65,8 @@ impl LoadMeter {
         let Some(started) = self.turn_started.take() else { return };
         let nanos = now.as_nanos().saturating_sub(started.as_nanos());
         counters.busy_nanos.add(nanos);
-        if u128::from(nanos) >= SHORT_MIN.as_nanos() {
-            self.end_long_turn(now, nanos, counters);
+        if nanos >= self.examined_nanos_min {
+            self.examine_turn(now, nanos, counters);
         }
     }
 
@@ -63,6 +79,8 @@ impl LoadMeter {
     /// Keeps the CPU time recent enough to judge a long turn. Call it before a turn.
     pub(crate) fn sample(&mut self, now: Instant, counters: &Counters) {
         self.start_turn(now, counters);
+        let is_traced = tracing::enabled!(tracing::Level::TRACE);
+        self.examined_nanos_min = if is_traced { 0 } else { SHORT_NANOS_MIN };
         if counters.busy_nanos.read() >= self.reading.1 + CPU_READING_NANOS {
             self.read_time_off_cpu(counters);
         }
@@ -81,11 +99,26 @@ impl LoadMeter {
     }
 
     #[cold]
-    fn end_long_turn(&mut self, now: Instant, nanos: u64, counters: &Counters) {
+    fn examine_turn(&mut self, now: Instant, nanos: u64, counters: &Counters) {
+        if self.examined_nanos_min == 0
+            && let used @ TRACED_NANOS_MIN.. = self.take_cpu_nanos(nanos)
+        {
+            let shards = Vec::from_iter(self.shards.iter().map(|shard| shard.0));
+            tracing::trace!(?shards, cpu_micros = used / 1_000, "long turn");
+        }
+        if nanos < SHORT_NANOS_MIN {
+            return;
+        }
         let time = Duration::from_nanos(nanos);
         let is_blocked = time < STALL_MIN || self.read_time_off_cpu(counters) >= nanos / 2;
         let kind = if is_blocked { StallKind::Blocked } else { StallKind::Busy };
         self.count_stall(now, time, kind, counters);
+    }
+
+    /// The CPU time of a traced turn of this length. The core may have spun or polled before it.
+    fn take_cpu_nanos(&mut self, nanos: u64) -> u64 {
+        let before = std::mem::replace(&mut self.traced_cpu_nanos, (self.cpu_nanos)());
+        nanos.min(self.traced_cpu_nanos - before)
     }
 
     #[cold]
@@ -126,6 +159,18 @@ mod tests {
             meter.expect_turn(at(due));
         }
         assert_eq!([(); 2].map(|()| meter.take_delay().as_millis()), [3 + 5, 0]);
+    }
+
+    #[test]
+    fn a_traced_turn_counts_neither_preemption_nor_polling_and_a_short_one_is_no_delay() {
+        let (mut meter, counters) = meter();
+        (meter.examined_nanos_min, meter.cpu_nanos) = (0, || 100);
+        [0, 1].into_iter().for_each(|ms| meter.start_turn(at(ms), &counters));
+        assert_eq!(meter.take_delay(), Duration::ZERO);
+        meter.cpu_nanos = || 130;
+        assert_eq!(meter.take_cpu_nanos(500), 30);
+        meter.cpu_nanos = || 900;
+        assert_eq!(meter.take_cpu_nanos(20), 20);
     }
 
     #[test]
