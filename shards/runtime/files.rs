@@ -41,6 +41,8 @@ use crate::shared::Shared;
 
 /// A longer read is bounded by the file's length before memory is allocated for it.
 const UNCHECKED_READ_BYTES_MAX: u32 = 64 << 10;
+/// Copying a write of this size takes far longer than handing it to a thread.
+const LARGE_WRITE_BYTES: usize = 64 << 10;
 /// The last page of a file that was written this recently is assumed to be cached.
 const WARM_FOR: Duration = Duration::from_secs(1);
 /// How often the queues are checked for a slow disk.
@@ -351,7 +353,7 @@ impl Files {
             return true;
         }
         self.counters.contended_writes.add(1);
-        if open.shares_write_lock() {
+        if open.shares_write_lock() && !is_large(&parts) {
             let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
             let job = self
                 .modification(token, file, WRITE, move || open.write_blocking(&parts, position));
@@ -378,9 +380,14 @@ impl Files {
             let syncs = DiskQueue { kind: QueueKind::Syncs, ..queue };
             return self.workers.submit_first(syncs, job, now);
         }
+        // Side by side, such writes would only take the CPU from the shards, and all the threads
+        // from small writes. One that waits for its own file must not hold up the others.
+        let is_copy = is_large(&parts)
+            && !open.is_remote()
+            && (!open.is_write_contended() || open.shares_write_lock());
         let job =
             self.modification(token, file, WRITE, move || open.write_blocking(&parts, position));
-        self.workers.submit(queue, job, now);
+        self.workers.submit_with(queue, job, is_copy, now);
     }
 
     /// The job that changes a file, with a call that may be repeated. Later effects wait for it.
@@ -737,6 +744,10 @@ fn handle(file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
     let open: Arc<OpenFile> = file.handle()?.downcast().expect("only this driver opens files");
     open.touch(now.as_nanos());
     Some(open)
+}
+
+fn is_large(parts: &[Bytes]) -> bool {
+    parts.iter().map(Bytes::len).sum::<usize>() >= LARGE_WRITE_BYTES
 }
 
 /// Shortens a range to end at a page boundary, since an append would wait for the write-back of a

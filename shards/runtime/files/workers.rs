@@ -27,7 +27,8 @@ pub(super) struct Workers {
     results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
     /// The turn's jobs. The core locks each pool and wakes a thread once for all of them.
-    pending: Vec<(DiskQueue, uring::Job)>,
+    /// Each has whether it is [serial](Self::submit_with).
+    pending: Vec<(DiskQueue, bool, uring::Job)>,
     /// Those from [`Self::submit_batched`], which also share a thread.
     batched: Vec<(DiskQueue, uring::Job)>,
     /// The queue of each job from [`Self::submit_first`] that waits for room.
@@ -74,8 +75,19 @@ impl Workers {
 
     /// Starts the job at the end of the first turn in which its queue has room.
     pub(super) fn submit(&mut self, queue: DiskQueue, job: Job, now: Instant) {
+        self.submit_with(queue, job, false, now);
+    }
+
+    /// Like [`Self::submit`]. The serial jobs of a queue run one at a time, unless it was full.
+    pub(super) fn submit_with(
+        &mut self,
+        queue: DiskQueue,
+        job: Job,
+        is_serial: bool,
+        now: Instant,
+    ) {
         if let Some(job) = self.queues.admit(queue, job, now) {
-            self.start(queue, job);
+            self.start(queue, job, is_serial);
         }
     }
 
@@ -121,7 +133,7 @@ impl Workers {
                 self.waiting_first.swap_remove(index);
                 self.start_first(queue, job);
             } else {
-                self.start(queue, job);
+                self.start(queue, job, false);
             }
         }
         Some((queue, result))
@@ -141,17 +153,16 @@ impl Workers {
         while let Some(&(queue, _)) = batched.first() {
             let jobs = batched.extract_if(.., |(own, _)| *own == queue).map(|(_, job)| job);
             let batch = Vec::from_iter(jobs.take(BATCH_JOBS_MAX));
-            pending.push((queue, Box::new(move || batch.into_iter().for_each(|job| job()))));
+            pending.push((queue, false, Box::new(move || batch.into_iter().for_each(|job| job()))));
         }
         let pool_of = |queue: &DiskQueue| disks.pool(queue.disk, *urgent == Some(queue.owner));
-        // The calls that take a path run in order, for each machine and disk.
-        let slot_of = |DiskQueue { owner, kind, .. }| {
+        let slot_of = |DiskQueue { owner, kind, .. }, is_serial: bool| {
             let sequence = (inbox.thread << MachineId::BITS) | usize::from(owner);
-            Slot { queue: kind as usize, sequence: (kind == QueueKind::Paths).then_some(sequence) }
+            Slot { queue: kind as usize, sequence: is_serial.then_some(sequence) }
         };
-        while let Some(pool) = pending.first().map(|(queue, _)| pool_of(queue)) {
-            let jobs = pending.extract_if(.., |(queue, _)| std::ptr::eq(pool_of(queue), pool));
-            pool.submit_all(jobs.map(|(queue, job)| (slot_of(queue), job)));
+        while let Some(pool) = pending.first().map(|(queue, ..)| pool_of(queue)) {
+            let jobs = pending.extract_if(.., |(queue, ..)| std::ptr::eq(pool_of(queue), pool));
+            pool.submit_all(jobs.map(|(queue, is_serial, job)| (slot_of(queue, is_serial), job)));
         }
     }
 
@@ -174,9 +185,10 @@ impl Workers {
         self.disks.pool(queue.disk, self.urgent == Some(queue.owner)).queue(queue.kind as usize)
     }
 
-    fn start(&mut self, queue: DiskQueue, job: Job) {
+    fn start(&mut self, queue: DiskQueue, job: Job, is_serial: bool) {
         let job = self.prepare(queue, job);
-        self.pending.push((queue, job));
+        // The calls that take a path run in order, for each machine and disk.
+        self.pending.push((queue, is_serial || queue.kind == QueueKind::Paths, job));
     }
 
     /// Makes the job return its result to this core.

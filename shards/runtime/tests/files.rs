@@ -534,6 +534,25 @@ fn writes_to_a_slow_disk_keep_their_order_on_disk_threads() {
 }
 
 #[test]
+fn the_large_writes_of_a_shard_take_one_disk_thread_at_a_time() {
+    let (disk, dir) = (Disk::start(), disk_dir());
+    let writes = [16 << 20].into_iter().chain([64 << 10; 7]).zip(0..).map(|(length, index)| {
+        let file = FileRef::new(dir.path().join(format!("{index}")));
+        // This opens the file. Its first write then goes to a disk thread.
+        let open = FileEffect::Truncate { token: TOKEN, file: file.clone(), length: 0 };
+        disk.perform(open).done().unwrap();
+        let (token, parts) = (Token::from_bits(index), vec![vec![7; length].into()]);
+        FileEffect::Write { token, file, position: 0, parts }
+    });
+    disk.batch(writes.collect());
+    for index in 0..8 {
+        let (token, outcome) = next(&disk.outcomes);
+        assert_eq!((token, outcome.done()), (Token::from_bits(index), Ok(())));
+    }
+    stop(disk.node);
+}
+
+#[test]
 fn appends_beside_a_sync_move_to_disk_threads_and_keep_their_order() {
     let (disk, dir) = (Disk::start(), disk_dir());
     let (file, mut expected) = (FileRef::new(dir.path().join("a.log")), Vec::new());
