@@ -1,5 +1,6 @@
 //! IncrementalAlterConfigs and AlterConfigs (`ConfigAdminManager`, `ConfigurationControlManager`).
 
+use std::fmt;
 use std::sync::Arc;
 
 use base::{LogLevels, NodeId, SortedMap, SortedSet, TopicId};
@@ -7,9 +8,11 @@ use config::{AlterError, Altered, CORDONED_LOG_DIRS, Change, Layers, Operation, 
 use metadata::{
     Image, LEADER_UNCHANGED, Record, Resource, ResourceType, VersionedRecord, topic_name_error,
 };
-use protocol::alter_configs_request::AlterableConfig as ReplacedConfig;
+use protocol::alter_configs_request::{self, AlterableConfig as ReplacedConfig};
 use protocol::alter_configs_response::AlterConfigsResourceResponse as ReplacedResource;
-use protocol::incremental_alter_configs_request::AlterableConfig as AlteredConfig;
+use protocol::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig as AlteredConfig,
+};
 use protocol::incremental_alter_configs_response::AlterConfigsResourceResponse as AlteredResource;
 use protocol::{
     AlterConfigsRequest, AlterConfigsResponse, ClearElrRecord, ConfigRecord, ErrorCode,
@@ -36,7 +39,8 @@ pub enum Route {
     Direct,
 }
 
-/// Handles IncrementalAlterConfigs. Log levels are local to a node, so they change at once.
+/// Handles IncrementalAlterConfigs in one step. Log levels are local to a node, so they change at
+/// once.
 pub fn incremental_alter_configs(
     params: &Params,
     image: &Image,
@@ -44,101 +48,217 @@ pub fn incremental_alter_configs(
     route: Route,
     request: &IncrementalAlterConfigsRequest,
 ) -> Proposal<IncrementalAlterConfigsResponse> {
-    let resources = request.resources.iter();
-    let named = resources
-        .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
-    let (mut new_levels, mut last) = (Arc::clone(log_levels), LastValidation::default());
-    let policies = ConfigGuard::new(params, image);
-    let (records, results) = alter_each(policies, named, |code, name, configs| {
-        let keys = configs.iter().map(|config| {
-            let is_null = config.config_operation != DELETE && config.value.is_none();
-            (&*config.name, is_null)
-        });
-        check_config_keys(keys)?;
-        let target = Target::of(image, code, name)?;
-        if let Kind::Loggers = target.kind {
-            check_node(params, name)?;
-            loggers::alter(&mut new_levels, configs, request.validate_only)?;
-            return Ok(Vec::new());
-        }
-        if let Kind::Broker = target.kind {
-            let altered = alter_broker(None, image, name, configs)?;
-            check_cordon_route(image, &target.resource, route, &altered)
-                .map_err(Rejection::ByController)?;
-            return records_of(params, image, &target.resource, altered)
-                .map_err(Rejection::ByController);
-        }
-        let old = pairs_of(image, &target.resource);
-        let changes = changes_of(configs).map_err(|_| Rejection::WholeRequest)?;
-        let new = match target.kind {
-            Kind::Topic => config::apply_to_topic(&old, &changes),
-            Kind::Group | Kind::ClientMetrics => config::apply_to_values(&old, &changes),
-            Kind::Broker | Kind::Loggers => unreachable!("handled above"),
-        };
-        let new = new.map_err(|error| Rejection::ByController(to_api_error(error)))?;
-        replace(params, image, &target, &old, &new, &mut last)
-    });
+    let mut changes = ConfigChanges::new(params, image, route, usize::MAX);
+    changes.log_levels = Arc::clone(log_levels);
+    let proposal = changes.alter(params, image, request).expect("a step has no limit");
     let is_logger = |code: i8| code == ResourceType::BrokerLogger.code();
-    if results.iter().any(|(code, _, result)| is_logger(*code) && result.is_ok()) {
-        *log_levels = new_levels;
+    let mut results = proposal.response.responses.iter();
+    if results.any(|it| is_logger(it.resource_type) && !it.error_code.is_error()) {
+        *log_levels = changes.log_levels;
     }
-    let responses = results.into_iter().map(|(resource_type, resource_name, result)| {
-        let (error_code, error_message) = code_and_message(result);
-        AlteredResource {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-            ..AlteredResource::default()
-        }
-    });
-    let responses = responses.collect();
-    let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
-    propose(image, request.validate_only, records, response)
+    proposal
 }
 
-/// Handles AlterConfigs, which deletes a resource's configs that the request omits.
-pub fn alter_configs(
-    params: &Params,
-    image: &Image,
+/// The state of one request that alters configs, with a result `T` for each resource. Every step
+/// needs the same image and request, and the last returns the proposal.
+pub struct ConfigChanges<T> {
     route: Route,
-    request: &AlterConfigsRequest,
-) -> Proposal<AlterConfigsResponse> {
-    let resources = request.resources.iter();
-    let named = resources
-        .map(|resource| (resource.resource_type, &resource.resource_name, &resource.configs));
-    let mut last = LastValidation::default();
-    let policies = ConfigGuard::new(params, image);
-    let (records, results) = alter_each(policies, named, |code, name, configs| {
-        check_config_keys(configs.iter().map(|config| (&*config.name, config.value.is_none())))?;
-        // Kafka alters log levels with the other API only.
-        if code == ResourceType::BrokerLogger.code() {
-            return Err(Rejection::ByBroker(unknown_type(code)));
+    resources_per_step: usize,
+    policies: ConfigGuard,
+    last: LastValidation,
+    /// Only [`incremental_alter_configs`] applies them.
+    log_levels: Arc<LogLevels>,
+    /// Empty before the first step.
+    is_repeated: Vec<bool>,
+    records: Vec<VersionedRecord>,
+    results: Vec<T>,
+    /// The resources whose result an error of the whole request replaces.
+    overridable: Vec<usize>,
+    has_unknown_operation: bool,
+}
+
+impl ConfigChanges<AlteredResource> {
+    /// A step of an IncrementalAlterConfigs that names no logger.
+    pub fn alter(
+        &mut self,
+        params: &Params,
+        image: &Image,
+        request: &IncrementalAlterConfigsRequest,
+    ) -> Option<Proposal<IncrementalAlterConfigsResponse>> {
+        let change = |this: &mut Self, resource: &AlterConfigsResource| {
+            let (name, configs) = (&*resource.resource_name, &resource.configs);
+            let keys = configs.iter().map(|config| {
+                let is_null = config.config_operation != DELETE && config.value.is_none();
+                (&*config.name, is_null)
+            });
+            check_config_keys(keys)?;
+            let target = Target::of(image, resource.resource_type, name)?;
+            if let Kind::Loggers = target.kind {
+                check_node(params, name)?;
+                loggers::alter(&mut this.log_levels, configs, request.validate_only)?;
+                return Ok(Vec::new());
+            }
+            if let Kind::Broker = target.kind {
+                let altered = alter_broker(None, image, name, configs)?;
+                return this.broker_records(params, image, &target, altered);
+            }
+            let old = pairs_of(image, &target.resource);
+            let changes = changes_of(configs).map_err(|_| Rejection::WholeRequest)?;
+            let new = match target.kind {
+                Kind::Topic => config::apply_to_topic(&old, &changes),
+                Kind::Group | Kind::ClientMetrics => config::apply_to_values(&old, &changes),
+                Kind::Broker | Kind::Loggers => unreachable!("handled above"),
+            };
+            let new = new.map_err(|error| Rejection::ByController(to_api_error(error)))?;
+            replace(params, image, &target, &old, &new, &mut this.last)
+        };
+        let (records, responses) = self.step(
+            params,
+            &request.resources,
+            |it| (it.resource_type, &it.resource_name),
+            change,
+            |(resource_type, resource_name), (error_code, error_message)| AlteredResource {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name,
+                ..AlteredResource::default()
+            },
+        )?;
+        let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
+        Some(propose(image, request.validate_only, records, response))
+    }
+}
+
+impl ConfigChanges<ReplacedResource> {
+    /// A step of AlterConfigs, which deletes a resource's configs that the request omits.
+    pub fn replace(
+        &mut self,
+        params: &Params,
+        image: &Image,
+        request: &AlterConfigsRequest,
+    ) -> Option<Proposal<AlterConfigsResponse>> {
+        let change = |this: &mut Self, resource: &alter_configs_request::AlterConfigsResource| {
+            let (code, name, configs) =
+                (resource.resource_type, &*resource.resource_name, &resource.configs);
+            check_config_keys(configs.iter().map(|it| (&*it.name, it.value.is_none())))?;
+            // Kafka alters log levels with the other API only.
+            if code == ResourceType::BrokerLogger.code() {
+                return Err(Rejection::ByBroker(unknown_type(code)));
+            }
+            let target = Target::of(image, code, name)?;
+            if let Kind::Broker = target.kind {
+                let altered = replace_broker(None, image, name, configs)?;
+                return this.broker_records(params, image, &target, altered);
+            }
+            let old = pairs_of(image, &target.resource);
+            replace(params, image, &target, &old, &values_of(configs), &mut this.last)
+        };
+        let (records, responses) = self.step(
+            params,
+            &request.resources,
+            |it| (it.resource_type, &it.resource_name),
+            change,
+            |(resource_type, resource_name), (error_code, error_message)| ReplacedResource {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name,
+                ..ReplacedResource::default()
+            },
+        )?;
+        let response = AlterConfigsResponse { responses, ..Default::default() };
+        Some(propose(image, request.validate_only, records, response))
+    }
+}
+
+impl<T> ConfigChanges<T> {
+    /// Has decided nothing yet.
+    pub fn new(params: &Params, image: &Image, route: Route, resources_per_step: usize) -> Self {
+        Self {
+            route,
+            resources_per_step,
+            policies: ConfigGuard::new(params, image),
+            last: LastValidation::default(),
+            log_levels: Arc::default(),
+            is_repeated: Vec::new(),
+            records: Vec::new(),
+            results: Vec::new(),
+            overridable: Vec::new(),
+            has_unknown_operation: false,
         }
-        let target = Target::of(image, code, name)?;
-        if let Kind::Broker = target.kind {
-            let altered = replace_broker(None, image, name, configs)?;
-            check_cordon_route(image, &target.resource, route, &altered)
-                .map_err(Rejection::ByController)?;
-            return records_of(params, image, &target.resource, altered)
-                .map_err(Rejection::ByController);
+    }
+
+    /// Alters each resource independently. Duplicates fail, and too many records fail all.
+    fn step<R>(
+        &mut self,
+        params: &Params,
+        resources: &[R],
+        key: fn(&R) -> (i8, &Str),
+        change: impl Fn(&mut Self, &R) -> Result<Vec<VersionedRecord>, Rejection>,
+        result: fn((i8, Str), (ErrorCode, Option<Str>)) -> T,
+    ) -> Option<(Vec<VersionedRecord>, Vec<T>)> {
+        if self.is_repeated.len() < resources.len() {
+            self.is_repeated = find_repeated(&Vec::from_iter(resources.iter().map(key)));
+            self.results.reserve(resources.len());
+            if resources.len() > self.resources_per_step {
+                return None;
+            }
         }
-        let old = pairs_of(image, &target.resource);
-        replace(params, image, &target, &old, &values_of(configs), &mut last)
-    });
-    let responses = results.into_iter().map(|(resource_type, resource_name, result)| {
-        let (error_code, error_message) = code_and_message(result);
-        ReplacedResource {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-            ..ReplacedResource::default()
+        let rest = resources.iter().enumerate().skip(self.results.len());
+        for (index, resource) in rest.take(self.resources_per_step) {
+            let (code, name) = key(resource);
+            let outcome = if self.is_repeated[index] {
+                let message = "The request lists this resource twice.";
+                Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
+            } else {
+                change(self, resource).and_then(|more| {
+                    let verdict = self.policies.admit(params, code, name, &more);
+                    verdict.map(|()| self.records.extend(more)).map_err(Rejection::ByController)
+                })
+            };
+            if !matches!(outcome, Err(Rejection::ByBroker(_))) {
+                self.overridable.push(index);
+            }
+            self.has_unknown_operation |= matches!(outcome, Err(Rejection::WholeRequest));
+            let outcome = outcome.map_err(Rejection::into_error);
+            self.results.push(result((code, name.clone()), code_and_message(outcome)));
         }
-    });
-    let responses = responses.collect();
-    let response = AlterConfigsResponse { responses, ..Default::default() };
-    propose(image, request.validate_only, records, response)
+        if self.results.len() < resources.len() {
+            return None;
+        }
+        let error = match self.has_unknown_operation {
+            true => Some(Rejection::WholeRequest.into_error()),
+            false => (self.records.len() > RECORDS_PER_REQUEST_MAX).then(too_many_records),
+        };
+        if let Some(error) = error {
+            let error = code_and_message(Err(error));
+            self.records.clear();
+            for &index in &self.overridable {
+                let (code, name) = key(&resources[index]);
+                self.results[index] = result((code, name.clone()), error.clone());
+            }
+        }
+        Some((std::mem::take(&mut self.records), std::mem::take(&mut self.results)))
+    }
+
+    fn broker_records(
+        &self,
+        params: &Params,
+        image: &Image,
+        target: &Target,
+        altered: Altered,
+    ) -> Result<Vec<VersionedRecord>, Rejection> {
+        check_cordon_route(image, &target.resource, self.route, &altered)
+            .and_then(|()| records_of(params, image, &target.resource, altered))
+            .map_err(Rejection::ByController)
+    }
+}
+
+impl<T> fmt::Debug for ConfigChanges<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ConfigChanges").finish_non_exhaustive()
+    }
 }
 
 /// Validates incremental changes of a broker's configs, or of the cluster default if `name` is
@@ -216,62 +336,27 @@ impl From<ApiError> for Rejection {
     }
 }
 
-/// Each resource's type, name and result, in request order.
-type Results = Vec<(i8, Str, Result<(), ApiError>)>;
+impl Rejection {
+    fn into_error(self) -> ApiError {
+        match self {
+            Self::ByBroker(error) | Self::ByController(error) => error,
+            Self::WholeRequest => ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR),
+        }
+    }
+}
 
-/// Alters each resource independently. Duplicates fail, and too many records fail all resources.
-fn alter_each<'a, C: Copy>(
-    mut policies: ConfigGuard<'_>,
-    resources: impl Iterator<Item = (i8, &'a Str, C)> + Clone,
-    mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Rejection>,
-) -> (Vec<VersionedRecord>, Results) {
-    let names = Vec::from_iter(resources.clone().map(|(_, name, _)| &name.as_bytes()[..]));
-    let (codes, order) = (Vec::from_iter(resources.clone().map(|it| it.0)), base::order_of(&names));
-    let mut is_repeated = vec![false; names.len()];
+/// Whether another resource has the same type and name, for each of them.
+fn find_repeated(resources: &[(i8, &Str)]) -> Vec<bool> {
+    let names = Vec::from_iter(resources.iter().map(|(_, name)| &name.as_bytes()[..]));
+    let (order, mut is_repeated) = (base::order_of(&names), vec![false; names.len()]);
     for namesakes in order.chunk_by(|left, right| left.1 == right.1).filter(|it| it.len() > 1) {
         let mut first_of_type = SortedMap::new();
         for &(index, _) in namesakes {
-            let first = *first_of_type.entry(codes[index]).or_insert(index);
+            let first = *first_of_type.entry(resources[index].0).or_insert(index);
             (is_repeated[first], is_repeated[index]) = (first != index, first != index);
         }
     }
-    let (mut records, mut results) = (Vec::new(), Vec::with_capacity(names.len()));
-    for ((code, name, configs), is_repeated) in resources.zip(is_repeated) {
-        let result = if is_repeated {
-            let message = "The request lists this resource twice.";
-            Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
-        } else {
-            change(code, name, configs).and_then(|more| {
-                policies.admit(code, name, &more).map_err(Rejection::ByController)?;
-                records.extend(more);
-                Ok(())
-            })
-        };
-        results.push((code, name.clone(), result));
-    }
-    let fails_request =
-        |(_, _, result): &(i8, Str, _)| matches!(result, Err(Rejection::WholeRequest));
-    let request_error = if results.iter().any(fails_request) {
-        Some(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR))
-    } else if records.len() > RECORDS_PER_REQUEST_MAX {
-        Some(too_many_records())
-    } else {
-        None
-    };
-    if request_error.is_some() {
-        records.clear();
-    }
-    let results = results.into_iter().map(|(code, name, result)| {
-        let result = match (result, &request_error) {
-            (Err(Rejection::ByBroker(error)), _) => Err(error),
-            (_, Some(error)) => Err(error.clone()),
-            (Err(Rejection::ByController(error)), None) => Err(error),
-            (Ok(()), None) => Ok(()),
-            (Err(Rejection::WholeRequest), None) => unreachable!("the request-wide error is set"),
-        };
-        (code, name, result)
-    });
-    (records, results.collect())
+    is_repeated
 }
 
 fn propose<R>(
@@ -575,10 +660,36 @@ pub(crate) fn to_api_error(error: AlterError) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use protocol::incremental_alter_configs_request::AlterConfigsResource;
-
     use super::*;
     use crate::tests::harness::{after, image_with_brokers, params};
+
+    #[test]
+    fn steps_do_not_change_the_proposal() {
+        let image = image_with_brokers(&[(1, None, false)]);
+        let resource = |name: &str, config_operation| AlterConfigsResource {
+            resource_type: ResourceType::Group.code(),
+            resource_name: name.into(),
+            configs: vec![AlteredConfig {
+                name: "consumer.session.timeout.ms".into(),
+                value: Some("50000".into()),
+                config_operation,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let (twice, unknown) = (ErrorCode::INVALID_REQUEST, ErrorCode::UNKNOWN_SERVER_ERROR);
+        for (last_operation, others, records) in [(0, ErrorCode::NONE, 3), (9, unknown, 0)] {
+            let mut resources = Vec::from(["a", "b", "c", "a"].map(|name| resource(name, 0)));
+            resources.push(resource("d", last_operation));
+            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            let mut changes = ConfigChanges::new(&params(), &image, Route::Direct, 2);
+            let steps = [(); 4].map(|()| changes.alter(&params(), &image, &request));
+            let [None, None, None, Some(proposal)] = steps else { panic!("{steps:?}") };
+            let codes = proposal.response.responses.iter().map(|it| it.error_code);
+            assert_eq!(Vec::from_iter(codes), [twice, others, others, twice, others]);
+            assert_eq!(proposal.records.len(), records);
+        }
+    }
 
     #[test]
     fn a_direct_request_can_uncordon_but_not_cordon() {

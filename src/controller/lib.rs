@@ -58,7 +58,7 @@ pub use brokers::{
     fence_exited_broker, fence_stale_broker, heartbeat, register_broker, unregister_broker,
 };
 pub use configs::{
-    Route, alter_broker, alter_configs, check_config_keys, incremental_alter_configs,
+    ConfigChanges, Route, alter_broker, check_config_keys, incremental_alter_configs,
     replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};

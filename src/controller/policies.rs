@@ -19,8 +19,7 @@ type BrokerLayers = (Option<Pairs>, [Pairs; 2]);
 pub(crate) struct PolicyGuard(Policies);
 
 /// Checks the new topics or the config changes of one request.
-pub(crate) struct ConfigGuard<'a> {
-    params: &'a Params,
+pub(crate) struct ConfigGuard {
     policies: Policies,
     /// With the changes that the request has made so far, which could be harmful only together.
     image: Image,
@@ -66,13 +65,13 @@ impl PolicyGuard {
     }
 }
 
-impl<'a> ConfigGuard<'a> {
-    pub(crate) fn new(params: &'a Params, image: &Image) -> Self {
+impl ConfigGuard {
+    pub(crate) fn new(params: &Params, image: &Image) -> Self {
         let policies = policies_of(image);
         let brokers = image.brokers().keys().take_while(|_| !policies.is_empty());
         let distinct = SortedSet::from_iter(brokers.map(|id| broker_layers(image, *id)));
         let defaults = distinct.into_iter().map(|it| topic_defaults(params, it)).collect();
-        Self { params, policies, image: image.clone(), defaults }
+        Self { policies, image: image.clone(), defaults }
     }
 
     /// The cluster's own topics are exempt by name, because Kafka's brokers create them as clients.
@@ -101,6 +100,7 @@ impl<'a> ConfigGuard<'a> {
     /// Checks the records of one resource, and remembers them if they pass.
     pub(crate) fn admit(
         &mut self,
+        params: &Params,
         code: i8,
         name: &str,
         records: &[VersionedRecord],
@@ -114,8 +114,8 @@ impl<'a> ConfigGuard<'a> {
                 self.image = new;
             }
             Some(ResourceType::Broker) => {
-                let new = Self::new(self.params, &self.image_after(records));
-                new.check_inherited(&self.image)?;
+                let new = Self::new(params, &self.image_after(records));
+                new.check_inherited(params, &self.image)?;
                 *self = new;
             }
             _ => {}
@@ -124,12 +124,12 @@ impl<'a> ConfigGuard<'a> {
     }
 
     /// Checks every topic against the defaults that have changed since `old`.
-    fn check_inherited(&self, old: &Image) -> Result<(), ApiError> {
+    fn check_inherited(&self, params: &Params, old: &Image) -> Result<(), ApiError> {
         let brokers = old.brokers().keys().take_while(|_| !self.policies.is_empty());
         let changes = brokers.map(|id| [old, &self.image].map(|it| broker_layers(it, *id)));
         let mut topics = None;
         for change in SortedSet::from_iter(changes.filter(|[old, new]| old != new)) {
-            let [before, after] = change.map(|it| topic_defaults(self.params, it));
+            let [before, after] = change.map(|it| topic_defaults(params, it));
             for name in &*topics.get_or_insert_with(|| distinct_topics(&self.policies, old)) {
                 compare(&self.policies, name, [(old, &before), (old, &after)])?;
             }

@@ -340,23 +340,19 @@ pub fn delete_topics(
     for id in targets.ids {
         match image.topic(id) {
             Some(topic) => drop(to_delete.insert(id, topic)),
-            None => {
-                let error = ApiError::plain(ErrorCode::UNKNOWN_TOPIC_ID);
-                results.push(deleted(None, id, Err(error)));
-            }
+            None => results.push(unknown(None, id, ErrorCode::UNKNOWN_TOPIC_ID)),
         }
     }
     for name in targets.names {
-        let Some(topic) = image.topic_by_name(&name) else {
-            let error = ApiError::plain(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-            results.push(deleted(Some(&name), Uuid::ZERO, Err(error)));
+        let Some(topic) = image.topic_by_name(name) else {
+            results.push(unknown(Some(name), Uuid::ZERO, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             continue;
         };
         if targets.repeated_ids.contains(&topic.id) || to_delete.contains_key(&topic.id) {
             to_delete.remove(&topic.id);
             let message = "The request lists this topic by both name and id.";
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
-            results.push(deleted(Some(&name), topic.id, Err(error)));
+            results.push(deleted(Some(name), topic.id, Err(error)));
         } else {
             to_delete.insert(topic.id, topic);
         }
@@ -379,16 +375,16 @@ pub fn delete_topics(
 }
 
 /// The topics of a DeleteTopics request, with duplicates and malformed entries separated.
-struct DeletionTargets {
-    /// In order.
-    names: Vec<Str>,
+struct DeletionTargets<'a> {
+    /// In the request's order.
+    names: Vec<&'a Str>,
     ids: SortedSet<TopicId>,
     repeated_ids: SortedSet<TopicId>,
     rejected: Vec<DeletableTopicResult>,
 }
 
-impl DeletionTargets {
-    fn of(request: &DeleteTopicsRequest) -> Self {
+impl<'a> DeletionTargets<'a> {
+    fn of(request: &'a DeleteTopicsRequest) -> Self {
         let reject = |name: Option<&Str>, id, message: &str| {
             deleted(name, id, Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
         };
@@ -414,14 +410,13 @@ impl DeletionTargets {
             }
         }
         let order = base::order_of(&Vec::from_iter(listed.iter().map(|it| &it.as_bytes()[..])));
-        let mut names = Vec::new();
-        for namesakes in order.chunk_by(|left, right| left.1 == right.1) {
-            let (name, message) = (listed[namesakes[0].0], "The request lists this topic twice.");
-            match namesakes.len() {
-                1 => names.push(name.clone()),
-                _ => rejected.push(reject(Some(name), Uuid::ZERO, message)),
-            }
+        let mut names = Vec::from_iter(listed.into_iter().map(Some));
+        for namesakes in order.chunk_by(|left, right| left.1 == right.1).filter(|it| it.len() > 1) {
+            let message = "The request lists this topic twice.";
+            rejected.push(reject(names[namesakes[0].0], Uuid::ZERO, message));
+            namesakes.iter().for_each(|(index, _)| names[*index] = None);
         }
+        let names = names.into_iter().flatten().collect();
         for id in &repeated_ids {
             ids.remove(id);
             rejected.push(reject(None, *id, "The request lists this topic id twice."));
@@ -439,6 +434,12 @@ fn deleted(name: Option<&Str>, id: TopicId, result: Result<(), ApiError>) -> Del
         error_message,
         ..DeletableTopicResult::default()
     }
+}
+
+/// The limit on records does not bound these results, so their message is not copied.
+fn unknown(name: Option<&Str>, id: TopicId, error_code: ErrorCode) -> DeletableTopicResult {
+    let error_message = Some(protocol::static_str(error_code.message()));
+    DeletableTopicResult { error_code, error_message, ..deleted(name, id, Ok(())) }
 }
 
 /// The names that occur more than once.

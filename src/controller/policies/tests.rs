@@ -101,6 +101,14 @@ impl Cluster {
     }
 }
 
+fn replace_configs(
+    image: &Image,
+    request: &protocol::AlterConfigsRequest,
+) -> crate::Proposal<protocol::AlterConfigsResponse> {
+    let mut changes = crate::ConfigChanges::new(&params(), image, Route::Direct, usize::MAX);
+    changes.replace(&params(), image, request).expect("a step has no limit")
+}
+
 #[test]
 fn a_new_topic_is_checked_with_its_defaults_and_assignments() {
     let mut it = Cluster::new(&[1], "topics=p*; partitions<=2; min.insync.replicas>=2");
@@ -191,7 +199,7 @@ fn inherited_configs_are_bounded_too() {
         ..Default::default()
     }];
     let request = AlterConfigsRequest { resources, ..Default::default() };
-    let emptied = crate::alter_configs(&params(), &it.0, Route::Direct, &request);
+    let emptied = replace_configs(&it.0, &request);
     assert_eq!((emptied.response.responses[0].error_code, emptied.records), (REFUSED, Vec::new()));
     assert_eq!(it.alter(&[(Broker, "", POLICY, None), own(None)]), [OK; 2]);
 }
@@ -229,7 +237,7 @@ fn no_config_change_trims_a_protected_topic() {
         ..Default::default()
     }];
     let omits_policy = AlterConfigsRequest { resources, ..Default::default() };
-    let proposal = crate::alter_configs(&params(), &it.0, Route::Direct, &omits_policy);
+    let proposal = replace_configs(&it.0, &omits_policy);
     assert_eq!(it.apply(proposal).responses[0].error_code, OK);
     for (change, expected) in [
         ((Topic, "t", "retention.ms", Some("1")), REFUSED),

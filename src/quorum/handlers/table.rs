@@ -3,8 +3,8 @@
 use acl::Access;
 use base::{Random, Uuid};
 use controller::{
-    AclCreations, AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal,
-    QuorumVersion, QuotaChanges, Route, Tokens,
+    AclCreations, AclRequest, ApiError, ConfigChanges, MutationQuota, OwnConfig, Params,
+    PerResource, Proposal, QuorumVersion, QuotaChanges, Route, Tokens,
 };
 use io_api::Tunable;
 use metadata::{Image, ResourceType, Responder};
@@ -96,11 +96,7 @@ pub(super) static APIS: &[Entry] = &[
     (&apis::DESCRIBE_CONFIGS, Read(describe_configs)),
     (
         &apis::ALTER_CONFIGS,
-        Write(|cx, frame| {
-            write_authorized(cx, frame, |cx, request| {
-                controller::alter_configs(cx.params, cx.image(), cx.route, request)
-            })
-        }),
+        Write(|cx, frame| alter_configs(cx, frame, decode(frame)?, ConfigChanges::replace)),
     ),
     (&apis::SASL_AUTHENTICATE, Node(|_, frame| apis::unexpected_sasl_request(frame))),
     (
@@ -349,13 +345,38 @@ fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
 }
 
 fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let request: IncrementalAlterConfigsRequest = decode(frame)?;
+    if request.resources.iter().all(|it| it.resource_type != ResourceType::BrokerLogger.code()) {
+        return alter_configs(cx, frame, request, ConfigChanges::alter);
+    }
     let old_levels = cx.log_levels.clone();
-    let result = write_authorized(cx, frame, |cx, request| {
+    let proposal = authorized(cx, request, |cx, request| {
         let image = cx.driver.timeline().applied();
         controller::incremental_alter_configs(cx.params, image, cx.log_levels, cx.route, request)
     });
     audit::log_levels(&cx.caller(), &old_levels, cx.log_levels);
-    result
+    propose::<IncrementalAlterConfigsRequest>(frame, Ok(proposal))
+}
+
+/// Like [`authorized`], but calls `step` once per turn if the request is large.
+fn alter_configs<R: PerResource + 'static>(
+    cx: &WriteContext<'_>,
+    frame: &RequestFrame,
+    mut request: R,
+    step: impl Fn(&mut ConfigChanges<R::Result>, &Params, &Image, &R) -> Option<Proposal<R::Response>>
+    + 'static,
+) -> WriteResult {
+    let (params, image) = (cx.params.clone(), cx.image().clone());
+    let mut denied = Some(request.take_denied(cx.access(), &image));
+    let (grants, refusals) = (cx.access().grants(), audit::Refusals::of(cx));
+    let limit = RECORDS_PER_TURN.count(cx.driver.tuning());
+    let mut changes = ConfigChanges::new(&params, &image, cx.route, limit);
+    propose_in_slices::<R>(frame, frame.decoded_elements(), move || {
+        let mut proposal = step(&mut changes, &params, &image, &request)?;
+        refusals.log(R::outcomes(&proposal.response));
+        R::complete(&mut proposal.response, denied.take()?, grants.access());
+        Some(Ok(proposal))
+    })
 }
 
 fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
@@ -496,26 +517,17 @@ fn read_authorized<R: PerResource>(
     encode::<R>(frame, &response)
 }
 
-fn write_authorized<R: PerResource + 'static>(
-    cx: &mut WriteContext<'_>,
-    frame: &RequestFrame,
-    handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
-) -> WriteResult {
-    propose::<R>(frame, Ok(authorized(cx, frame, handle)?))
-}
-
 /// Decides a write whose handler gets only the resources that the client is authorized for.
 fn authorized<R: PerResource>(
     cx: &mut WriteContext<'_>,
-    frame: &RequestFrame,
+    mut request: R,
     handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
-) -> Result<Proposal<R::Response>, String> {
-    let mut request: R = decode(frame)?;
+) -> Proposal<R::Response> {
     let denied = request.take_denied(cx.access(), cx.image());
     let mut proposal = handle(cx, &request);
     audit::Refusals::of(cx).log(R::outcomes(&proposal.response));
     R::complete(&mut proposal.response, denied, cx.access());
-    Ok(proposal)
+    proposal
 }
 
 /// Like [`authorized`], and charges the client's mutation quota (KIP-599).
@@ -530,9 +542,9 @@ fn metered<R: PerResource>(
         &R,
     ) -> Proposal<R::Response>,
 ) -> Result<Proposal<R::Response>, String> {
-    authorized(cx, frame, |cx, request| {
+    Ok(authorized(cx, decode(frame)?, |cx, request| {
         let (image, user) = (cx.driver.timeline().applied(), &cx.principal.name);
         let mut quota = cx.active.mutation_quotas().quota_for(cx.now.mono, image, user, frame);
         handle(cx.params, image, cx.random, &mut quota, request)
-    })
+    }))
 }
