@@ -71,9 +71,9 @@ fn delete(exchange: &mut Exchange<'_>, topics: Vec<Checked>) {
     fan_out_topics(
         exchange,
         topics.into_iter().map(|(verdict, topic)| ((topic.name, verdict), topic.partitions)),
-        |exchange, (topic, verdict), partition| {
+        |locate, (topic, verdict), partition| {
             let index = PartitionIndex(partition.partition_index);
-            let route = verdict.and_then(|()| exchange.cx.locate(topic, index));
+            let route = verdict.and_then(|()| locate(topic, index));
             let before = Offset(partition.offset);
             let part = route.map(|(key, owner)| (owner, (key, DeleteRecords { before })));
             (partition.partition_index, part.map_err(Err))

@@ -56,11 +56,10 @@ fn describe(exchange: &mut Exchange<'_>, topics: Vec<TopicRequest>) {
     fan_out_topics(
         exchange,
         topics,
-        |exchange, (name, error), index| {
-            let route = error.as_ref().map_or_else(
-                || exchange.cx.locate(name, PartitionIndex(index)),
-                |(code, _)| Err(*code),
-            );
+        |locate, (name, error), &index| {
+            let route = error
+                .as_ref()
+                .map_or_else(|| locate(name, PartitionIndex(index)), |(code, _)| Err(*code));
             let part = route.map(|(key, owner)| (owner, (key, DescribeProducers)));
             (index, part.map_err(Err))
         },

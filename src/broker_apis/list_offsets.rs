@@ -52,13 +52,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     fan_out_topics(
         exchange,
         topics,
-        |exchange, (topic, is_allowed), partition| {
+        move |locate, (topic, is_allowed), partition| {
             let known = match is_allowed {
                 true => is_known(partition.timestamp, version),
                 false => Err(Topic.error()),
             };
             let index = PartitionIndex(partition.partition_index);
-            let route = known.and_then(|()| exchange.locate_with(topic, |_| index));
+            let route = known.and_then(|()| locate(topic, index));
             let part = route.map(|(key, owner)| {
                 let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
                 let timestamp = partition.timestamp;

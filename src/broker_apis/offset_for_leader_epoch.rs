@@ -27,13 +27,18 @@ pub(crate) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetForLeaderEpochRequest = frame.body()?;
     let is_broker = exchange.access().quiet().allows_cluster(ClusterAction);
-    let topics = request.topics.into_iter().map(|topic| (topic.topic, topic.partitions));
+    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+        let is_allowed = is_broker
+            || topic.partitions.is_empty()
+            || exchange.access().allows(Describe, Topic, &topic.topic);
+        ((topic.topic, is_allowed), topic.partitions)
+    }));
     fan_out_topics(
         exchange,
         topics,
-        |exchange, topic, requested| {
-            let route = match is_broker || exchange.access().allows(Describe, Topic, topic) {
-                true => exchange.cx.locate(topic, PartitionIndex(requested.partition)),
+        |locate, (topic, is_allowed), requested| {
+            let route = match is_allowed {
+                true => locate(topic, PartitionIndex(requested.partition)),
                 false => Err(Topic.error()),
             };
             let current_epoch = LeaderEpoch(requested.current_leader_epoch);
@@ -44,7 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         },
         |exchange, outcomes| {
             outcomes.respond::<OffsetForLeaderEpochRequest>(exchange, |outcomes| {
-                let topics = outcomes.into_topics(row, |topic, partitions| {
+                let topics = outcomes.into_topics(row, |(topic, _), partitions| {
                     OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }
                 });
                 OffsetForLeaderEpochResponse { topics, ..Default::default() }

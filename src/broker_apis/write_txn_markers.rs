@@ -35,8 +35,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     fan_out_topics(
         exchange,
         topics(request),
-        |exchange, (marker, topic), index| {
-            let route = exchange.cx.locate(topic, PartitionIndex(index));
+        |locate, (marker, topic), &index| {
+            let route = locate(topic, PartitionIndex(index));
             // Kafka's code for any partition without a local replica.
             let route = route.map_err(|_| Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             (index, route.map(|(key, owner)| (owner, (key, *marker))))

@@ -83,15 +83,8 @@ impl<'a> Context<'a> {
         partition: PartitionIndex,
     ) -> Result<(PartitionKey, ShardId), ErrorCode> {
         let view = self.view.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let found = self.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let found = found.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        // The owner checks leadership, so that an offline replica reports a storage error.
-        if !found.has_replica(self.setup.node) {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        let key = PartitionKey { topic, partition };
-        let owner = view.placement.owner(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok((key, owner))
+        let topic = self.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        view.locate(self.setup.node, topic, partition)
     }
 
     pub fn topic_name(&self, id: TopicId) -> Option<&str> {

@@ -4,13 +4,13 @@ use std::any::Any;
 use std::sync::Arc;
 
 use base::{
-    LeaderEpoch, LogLevels, Map, NodeId, Offset, SortedMap, SortedSet, Spares, Token, TopicId,
-    TopicPartition,
+    LeaderEpoch, LogLevels, Map, NodeId, Offset, PartitionIndex, ShardId, SortedMap, SortedSet,
+    Spares, Token, TopicId, TopicPartition,
 };
 use bytes::Bytes;
 use group::{CommitSpares, GroupEnvelope, GroupReply};
 use io_api::SocketId;
-use metadata::Image;
+use metadata::{Image, Topic};
 use protocol::ErrorCode;
 use telemetry::AppendTimes;
 
@@ -94,6 +94,26 @@ pub struct Published {
 }
 
 impl Published {
+    /// The key and the owning shard of a replica on `node`. `topic` is from `image`.
+    ///
+    /// # Errors
+    /// The partition is unknown, or has no replica there.
+    #[inline]
+    pub fn locate(
+        &self,
+        node: NodeId,
+        topic: &Topic,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let found = topic.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        // The owner checks leadership, so that an offline replica reports a storage error.
+        if !found.has_replica(node) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let key = PartitionKey { topic: topic.id, partition };
+        Ok((key, self.placement.owner(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?))
+    }
+
     /// Whether `image` has the registration of this process, which is broker `node`.
     pub fn is_registered(&self, node: NodeId) -> bool {
         self.broker_epoch.zip(self.image.broker(node)).is_some_and(|(epoch, it)| it.epoch >= epoch)

@@ -27,21 +27,26 @@ pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequ
     fan_out_topics(
         exchange,
         topics,
-        |exchange, (name, check), index| {
+        |locate, (name, check), &index| {
             let part = check.and_then(|check| {
-                let (key, owner) = exchange.cx.locate(name, PartitionIndex(index))?;
+                let (key, owner) = locate(name, PartitionIndex(index))?;
                 Ok((owner, (key, check)))
             });
             (index, part.map_err(Err))
         },
         |exchange, outcomes| {
-            let topics = outcomes.into_topics(
-                |index, result| super::row(index, result.map(|()| Vec::new())),
-                |(name, _), partitions| TopicResponse { name, partitions, ..Default::default() },
-            );
-            let unknown_tags = LogCheck(None).tags();
-            let response = DescribeProducersResponse { topics, unknown_tags, ..Default::default() };
-            exchange.respond::<DescribeProducersRequest>(response);
+            outcomes.respond::<DescribeProducersRequest>(exchange, |outcomes| {
+                let topics = outcomes.into_topics(
+                    |index, result| super::row(index, result.map(|()| Vec::new())),
+                    |(name, _), partitions| TopicResponse {
+                        name,
+                        partitions,
+                        ..Default::default()
+                    },
+                );
+                let unknown_tags = LogCheck(None).tags();
+                DescribeProducersResponse { topics, unknown_tags, ..Default::default() }
+            });
         },
     );
 }

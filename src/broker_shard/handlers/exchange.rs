@@ -237,6 +237,15 @@ impl<'a> Exchange<'a> {
         self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
     }
 
+    /// [`Context::locate`] with the shard's cache of owners.
+    pub(super) fn locate(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        self.locate_with(topic, |_| partition)
+    }
+
     /// [`Context::locate`] for the partition that `choose` picks from the topic's partition count.
     pub fn locate_with(
         &self,
@@ -337,6 +346,10 @@ impl Exchange<'_> {
     /// Makes the connection's next request wait for the response to this one.
     pub(super) fn stop_pipelining(&mut self) {
         self.requests.server_mut().limit_pipelining(self.id, 1);
+    }
+
+    pub(super) fn timer(&mut self) -> Option<Instant> {
+        self.requests.timer(self.id)
     }
 
     /// Replaces the request's timer.

@@ -1,14 +1,16 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
-use base::{Duration, ShardId};
+use acl::Access;
+use base::{Duration, PartitionIndex, ShardId};
 use network::ErrorCodes;
 use protocol::ErrorCode;
 use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, Operation, PartitionKey};
 
-use crate::handlers::exchange::offload::compute;
+use crate::handlers::exchange::offload::{compute, offload};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::gather::{Gather, Outcomes};
+use crate::handlers::routes;
 
 /// How long owners have, after a timeout, to report the partitions that did succeed.
 const EXPIRY_GRACE: Duration = Duration::from_millis(200);
@@ -86,46 +88,73 @@ pub fn send_one<P: Part>(
     }
 }
 
+/// Finds the key and the owning shard of a local replica.
+pub type Locate<'a> =
+    &'a dyn Fn(&str, PartitionIndex) -> Result<(PartitionKey, ShardId), ErrorCode>;
+
 /// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
-/// index and route.
-pub fn fan_out_topics<N: 'static, Q, P: Part>(
+/// index and route. It runs on another thread if they are many.
+pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, P: Part<Outcome: Send> + Send>(
     exchange: &mut Exchange<'_>,
     topics: impl IntoIterator<Item = (N, Vec<Q>)>,
-    route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>),
-    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, P::Outcome>) + 'static,
+    route_partition: impl Fn(Locate<'_>, &N, &Q) -> (i32, Route<P>) + Send + 'static,
+    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, Q, P::Outcome>) + 'static,
 ) {
-    let mut routed = Gather::default();
-    let mut names = Vec::new();
-    for (name, partitions) in topics {
-        routed.reserve(partitions.len());
-        let count = partitions.len();
-        for partition in partitions {
-            let (index, route) = route_partition(exchange, &name, partition);
-            routed.add(index, route, Vec::new);
+    let topics = Vec::from_iter(topics);
+    let count = topics.iter().map(|(_, partitions)| partitions.len()).sum();
+    let route_all = move |locate: Locate<'_>, topics: &[(N, Vec<Q>)]| {
+        let mut routed = Gather::default();
+        routed.reserve(count);
+        for (topic, partitions) in topics {
+            for partition in partitions {
+                let (index, route) = route_partition(locate, topic, partition);
+                routed.add(index, route, Vec::new);
+            }
         }
-        names.push((name, count));
+        routed
+    };
+    if count <= exchange.caches.inline_elements_max {
+        let routed = route_all(&|topic, index| exchange.locate(topic, index), &topics);
+        return send(exchange, routed, |it, outcomes| {
+            finish(it, TopicOutcomes { topics, outcomes })
+        });
     }
-    send(exchange, routed, move |exchange, outcomes| {
-        finish(exchange, TopicOutcomes { names, outcomes });
+    let view = exchange.cx.view.expect("there is an image before there are connections").clone();
+    let (node, timer) = (exchange.cx.setup.node, exchange.timer());
+    let work = move |_: Access<'_>| {
+        let locate = |name: &str, index| {
+            let topic = view.image.topic_by_name(name);
+            view.locate(node, topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, index)
+        };
+        (route_all(&locate, &topics), route_all, topics, view)
+    };
+    offload(exchange, count, work, move |exchange, (mut routed, route_all, topics, view)| {
+        // A partition's former owner forwards its parts only until this shard has the new view.
+        if exchange.cx.view.is_some_and(|new| routes::may_differ(&view, new)) {
+            routed = route_all(&|topic, index| exchange.locate(topic, index), &topics);
+        }
+        // It may have expired unnoticed during the computation.
+        timer.into_iter().for_each(|at| exchange.set_timer(at));
+        send(exchange, routed, |it, outcomes| finish(it, TopicOutcomes { topics, outcomes }));
     });
 }
 
 /// Outcomes grouped by topic, in request order.
-pub struct TopicOutcomes<N, T> {
-    /// The topics, and how many partitions each has.
-    names: Vec<(N, usize)>,
+pub struct TopicOutcomes<N, Q, T> {
+    /// The request, which is freed where the response is built.
+    topics: Vec<(N, Vec<Q>)>,
     /// The partitions of all topics, by index.
     outcomes: Outcomes<i32, T>,
 }
 
-impl<N: Send + 'static, T: Send + 'static> TopicOutcomes<N, T> {
+impl<N: Send + 'static, Q: Send + 'static, T: Send + 'static> TopicOutcomes<N, Q, T> {
     /// Responds with what `build` makes of them, on another thread if they are many.
     pub fn respond<R: ErrorCodes>(
         self,
         exchange: &mut Exchange<'_>,
         build: impl FnOnce(Self) -> R::Response + Send + 'static,
     ) {
-        let elements = self.names.len() + self.outcomes.len();
+        let elements = self.topics.len() + self.outcomes.len();
         compute(exchange, elements, |_| build(self), |it, response| it.respond::<R>(response));
     }
 
@@ -135,8 +164,8 @@ impl<N: Send + 'static, T: Send + 'static> TopicOutcomes<N, T> {
         mut row: impl FnMut(i32, T) -> R,
         topic: impl Fn(N, Vec<R>) -> Topic,
     ) -> Vec<Topic> {
-        let topics = self.names.into_iter().map(|(name, count)| {
-            let outcomes = self.outcomes.by_ref().take(count);
+        let topics = self.topics.into_iter().map(|(name, partitions)| {
+            let outcomes = self.outcomes.by_ref().take(partitions.len());
             topic(name, outcomes.map(|(index, outcome)| row(index, outcome)).collect())
         });
         topics.collect()
@@ -217,7 +246,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::{Offset, PartitionIndex, TopicId};
+    use base::{Offset, TopicId};
     use shard_messages::DeleteRecords;
 
     type DeletePartition = (PartitionKey, DeleteRecords);
@@ -244,8 +273,8 @@ mod tests {
             routed.on_reply(owner, &mut parts.iter().map(deleted).collect());
         }
         assert!(routed.is_complete());
-        let names = vec![("a", 2), ("b", 0), ("c", 2)];
-        let outcomes = TopicOutcomes { names, outcomes: routed.into_outcomes() };
+        let topics = vec![("a", vec![(); 2]), ("b", vec![]), ("c", vec![(); 2])];
+        let outcomes = TopicOutcomes { topics, outcomes: routed.into_outcomes() };
         let rows = outcomes.into_topics(
             |index, deleted| (index, deleted.map_or(-1, |offset| offset.0)),
             |name, rows| (name, rows),

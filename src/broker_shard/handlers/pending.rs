@@ -246,6 +246,10 @@ impl<C> PendingRequests<C> {
 
 /// Deadlines.
 impl<C> PendingRequests<C> {
+    pub(super) fn timer(&mut self, id: Token) -> Option<Instant> {
+        self.server.state_mut(id)?.timeout
+    }
+
     pub(super) fn set_timer(&mut self, id: Token, at: Instant) {
         let Some(state) = self.server.state_mut(id) else { return };
         state.timer.take().and_then(|timer| self.timers.cancel(timer));

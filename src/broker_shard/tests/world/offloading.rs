@@ -123,6 +123,33 @@ fn the_results_of_a_wide_query_keep_their_order() {
 }
 
 #[test]
+fn a_wide_query_is_routed_on_another_thread_and_again_if_a_topic_changes_meanwhile() {
+    let mut world = world();
+    let mut create = protocol::CreateTopicsRequest::default();
+    let topic = create.topics.push_mut(Default::default());
+    (topic.name, topic.num_partitions, topic.replication_factor) = ("new".into(), 1, 1);
+    let (small, socket) = (client::list_offsets("new", 0, -1), world.connect());
+    let mut request = small.clone();
+    let partitions = &mut request.topics[0].partitions;
+    *partitions = vec![partitions[0].clone(); ELEMENTS as usize];
+    world.send(7, &create);
+    world.run_ticks(10, |_| ());
+    let wide = world.send(7, &request);
+    let mut started = 0;
+    // The first computation decodes the request.
+    while started < 2 {
+        world.run_ticks(1, |_| ());
+        started += computations(&mut world);
+    }
+    let small = world.send_on(socket, 7, &small);
+    let is_unknown = [small, wide].map(|it| {
+        let response = world.finish::<protocol::ListOffsetsRequest>(7, it);
+        response.topics[0].partitions[0].error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    });
+    assert_eq!(is_unknown, [true, false]);
+}
+
+#[test]
 fn long_lists_of_acls_and_quotas_are_built_on_another_thread() {
     let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                     super.users=User:ANONYMOUS\n";

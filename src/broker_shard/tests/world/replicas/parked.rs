@@ -70,6 +70,18 @@ fn a_timeout_or_a_disconnect_frees_everything() {
 }
 
 #[test]
+fn a_timeout_that_expires_while_another_thread_routes_the_request_still_applies() {
+    let (mut world, leader, followers) = Brokers::running("replica.lag.time.max.ms=600000\n");
+    followers.into_iter().for_each(|node| world.crash_with(node, Crash::Kill));
+    let mut delete = DeleteRecordsRequest { timeout_ms: 0, ..client::delete_records("t", 0, 1) };
+    let partitions = &mut delete.topics[0].partitions;
+    (1..17_000).for_each(|it| partitions.push_mut(Default::default()).partition_index = it);
+    world.park(leader, 1, (2, &delete));
+    world.pause(Duration::from_millis(1_200));
+    assert_eq!(world.fake.held(leader), []);
+}
+
+#[test]
 fn long_polls_end_early_when_other_consumers_need_their_memory() {
     let (mut world, leader, _) = Brokers::running(SMALL_BUDGET);
     world.park(leader, 500, (12, &client::fetch("t", 0, 1, i32::MAX)));
