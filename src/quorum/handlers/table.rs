@@ -359,13 +359,17 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
 }
 
 /// Like [`authorized`], but calls `step` once per turn if the request is large.
-fn alter_configs<R: PerResource + 'static>(
+fn alter_configs<R, F>(
     cx: &WriteContext<'_>,
     frame: &RequestFrame,
     mut request: R,
-    step: impl Fn(&mut ConfigChanges<R::Result>, &Params, &Image, &R) -> Option<Proposal<R::Response>>
-    + 'static,
-) -> WriteResult {
+    step: F,
+) -> WriteResult
+where
+    R: PerResource + 'static,
+    F: Fn(&mut ConfigChanges<R::Result>, &Params, &Image, &R) -> Option<Proposal<R::Response>>
+        + 'static,
+{
     let (params, image) = (cx.params.clone(), cx.image().clone());
     let mut denied = Some(request.take_denied(cx.access(), &image));
     let (grants, refusals) = (cx.access().grants(), audit::Refusals::of(cx));
