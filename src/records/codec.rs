@@ -106,7 +106,7 @@ pub enum Compression {
     Lz4,
     /// Zstandard.
     Zstd {
-        /// From [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`]. Those from 16 on have the same effect.
+        /// From [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`]. Those above 19 have the effect of 19.
         level: i32,
     },
 }
@@ -193,11 +193,6 @@ impl Compressor {
     /// The input that a later call compresses, if that can be long.
     pub(crate) fn pending_bytes(&self) -> usize {
         if let Compressor::Zstd(encoder) = self { encoder.pending_bytes() } else { 0 }
-    }
-
-    /// The work of creating large tables since the last call.
-    pub(crate) fn take_setup_work(&mut self) -> usize {
-        if let Compressor::Zstd(encoder) = self { encoder.take_setup_work() } else { 0 }
     }
 
     /// The memory of the encoder and of the output, each unless it is small.

@@ -4,16 +4,13 @@
 //! parameters, either takes tens or hundreds of milliseconds at a high level.
 
 use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective;
-use zstd::zstd_safe::{self, CCtx, CParameter, InBuffer, OutBuffer, ResetDirective, Strategy};
+use zstd::zstd_safe::{self, CCtx, CParameter, InBuffer, OutBuffer, ResetDirective};
 
 use crate::output::CHUNK_BYTES;
-use crate::work;
 
-/// From this level on, matches are found in a tree.
-const TREE_LEVEL_MIN: i32 = 13;
-/// From this level on, they are chosen by their cost, with the parameters of [`OPTIMAL_LEVEL`].
-const OPTIMAL_LEVEL_MIN: i32 = 16;
-const OPTIMAL_LEVEL: i32 = 19;
+/// Higher levels add larger tables and longer searches. Those gain nothing on a batch of usual
+/// size, but take microseconds per byte on repetitive data.
+const LEVEL_MAX: i32 = 19;
 /// The format's largest block.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 /// Each block has its own entropy tables, so smaller ones would cost more of the ratio.
@@ -28,42 +25,25 @@ pub(crate) struct Encoder {
     /// The input that is not compressed yet.
     block: Vec<u8>,
     has_begun: bool,
-    /// How much the context has grown for this frame.
-    new_bytes: usize,
     out: Vec<u8>,
 }
 
 impl Encoder {
     /// `byte_work` is the work of compressing one byte at this level.
     pub(crate) fn new(level: i32, byte_work: usize, out: Vec<u8>) -> Self {
-        let level = match level {
-            OPTIMAL_LEVEL_MIN.. => OPTIMAL_LEVEL,
-            _ => level.max(zstd_safe::min_c_level()),
-        };
+        let level = level.clamp(zstd_safe::min_c_level(), LEVEL_MAX);
         let block_bytes = BLOCK_BYTES_MAX.min(1 << (BLOCK_WORK_MAX / byte_work).ilog2());
-        Self {
-            context: None,
-            level,
-            block_bytes,
-            block: Vec::new(),
-            has_begun: false,
-            new_bytes: 0,
-            out,
-        }
+        Self { context: None, level, block_bytes, block: Vec::new(), has_begun: false, out }
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) {
+    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
+        while self.block.len() + bytes.len() > self.block_bytes {
+            let (head, rest) = bytes.split_at(self.block_bytes - self.block.len());
+            self.block.extend_from_slice(head);
+            self.compress_block(ZSTD_EndDirective::ZSTD_e_flush);
+            bytes = rest;
+        }
         self.block.extend_from_slice(bytes);
-        if self.block.len() <= self.block_bytes {
-            return;
-        }
-        // Touching new tables takes as long as a block, so that waits for the next call.
-        if self.has_begun { self.compress_full_blocks() } else { self.begin(None) }
-    }
-
-    /// The work of touching new memory since the last call.
-    pub(crate) fn take_setup_work(&mut self) -> usize {
-        std::mem::take(&mut self.new_bytes) / work::NEW_BYTES_PER_WORK
     }
 
     pub(crate) fn written(&self) -> usize {
@@ -81,73 +61,41 @@ impl Encoder {
 
     /// Ends the frame and takes the output.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
-        if !self.has_begun {
-            self.begin(Some(self.block.len()));
-        }
-        self.compress_full_blocks();
-        let last = std::mem::take(&mut self.block);
-        self.compress(&last, ZSTD_EndDirective::ZSTD_e_end);
+        self.compress_block(ZSTD_EndDirective::ZSTD_e_end);
         std::mem::take(&mut self.out)
     }
 
-    fn begin(&mut self, frame_bytes: Option<usize>) {
-        let before = self.allocated_bytes();
-        configure(self.context.get_or_insert_with(CCtx::create), self.level, frame_bytes);
-        self.has_begun = true;
-        if frame_bytes.is_none() {
-            self.compress(&[], ZSTD_EndDirective::ZSTD_e_continue);
-            self.new_bytes = self.allocated_bytes().saturating_sub(before);
+    fn compress_block(&mut self, directive: ZSTD_EndDirective) {
+        let context = self.context.get_or_insert_with(CCtx::create);
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let is_last = directive == ZSTD_EndDirective::ZSTD_e_end;
+            begin(context, self.level, is_last.then_some(self.block.len()));
         }
-    }
-
-    /// Leaves the last block, which may end the frame.
-    fn compress_full_blocks(&mut self) {
-        let mut input = std::mem::take(&mut self.block);
-        let count = input.len().saturating_sub(1) / self.block_bytes;
-        for block in input.chunks(self.block_bytes).take(count) {
-            self.compress(block, ZSTD_EndDirective::ZSTD_e_flush);
-        }
-        input.drain(..count * self.block_bytes);
-        self.block = input;
-    }
-
-    fn compress(&mut self, bytes: &[u8], directive: ZSTD_EndDirective) {
-        let context = self.context.as_mut().expect("the frame has begun");
-        let mut input = InBuffer::around(bytes);
+        let mut input = InBuffer::around(&self.block);
         loop {
-            self.out.reserve(zstd_safe::compress_bound(bytes.len()));
+            self.out.reserve(zstd_safe::compress_bound(self.block.len()));
             let end = self.out.len();
             let output = &mut OutBuffer::around_pos(&mut self.out, end);
             if context.compress_stream2(output, &mut input, directive).expect(VALID) == 0 {
                 break;
             }
         }
+        self.block.clear();
     }
 }
 
 /// The size is known if the frame has one block. libzstd then fits its window and tables to that.
-fn configure(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
+fn begin(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
     context.reset(ResetDirective::SessionAndParameters).expect(VALID);
     let mut set = |parameter| _ = context.set_parameter(parameter).expect(VALID);
     set(CParameter::CompressionLevel(level));
-    if level >= TREE_LEVEL_MIN {
-        // Longer searches gain about 1%, but take microseconds per byte on repetitive data.
-        let is_optimal = level >= OPTIMAL_LEVEL_MIN;
-        set(CParameter::Strategy(if is_optimal {
-            Strategy::ZSTD_btopt
-        } else {
-            Strategy::ZSTD_btlazy2
-        }));
-        set(CParameter::SearchLog(4));
-        set(CParameter::TargetLength(96));
-    }
     match frame_bytes {
         // Declaring a larger size would keep `zstandard::Decoder` from reusing its context.
         Some(bytes) => set(CParameter::ContentSizeFlag(bytes <= CHUNK_BYTES)),
-        // The window and the 2.5 MB of tables of level 6. A tree needs fewer hash buckets.
+        // The window and the 2.5 MB of tables of level 6. From level 13 on, most are a tree.
         None if level > 6 => {
             set(CParameter::WindowLog(21));
-            set(CParameter::HashLog(if level < TREE_LEVEL_MIN { 19 } else { 17 }));
+            set(CParameter::HashLog(if level < 13 { 19 } else { 17 }));
             set(CParameter::ChainLog(19));
         }
         None => {}
