@@ -196,7 +196,7 @@ impl<T> ConfigChanges<T> {
         resources: &[R],
         key: fn(&R) -> (i8, &Str),
         change: impl Fn(&mut Self, &R) -> Result<Vec<VersionedRecord>, Rejection>,
-        result: fn((i8, Str), (ErrorCode, Option<Str>)) -> T,
+        result: impl Fn((i8, Str), (ErrorCode, Option<Str>)) -> T,
     ) -> Option<(Vec<VersionedRecord>, Vec<T>)> {
         if self.is_repeated.len() < resources.len() {
             self.is_repeated = find_repeated(&Vec::from_iter(resources.iter().map(key)));
