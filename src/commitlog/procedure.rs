@@ -70,7 +70,7 @@ impl<T, R> Procedure<T, R> {
         self.poll(out)
     }
 
-    /// Continues a function that [is paused](Self::is_paused). It must go on with an effect.
+    /// Continues a function that is paused. It must go on with an effect.
     pub fn resume(&mut self, out: &mut Vec<FileEffect<T>>) {
         assert!(self.poll(out).is_none(), "a procedure ends only after an outcome");
     }

@@ -110,7 +110,7 @@ impl Kind {
     }
 
     /// Whether new records overtake a backlog that a change of leader has refused. That depends on
-    /// timing, and happens on Kafka in a third of all runs, so only the sum of all scenes counts.
+    /// timing, and happens on Kafka in some runs of any scene, so only the sum of all counts.
     fn reorders_backlog(&self) -> bool {
         self.name == "librdkafka"
     }
