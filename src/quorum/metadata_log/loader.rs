@@ -145,6 +145,8 @@ impl Loader {
         let unreadable = |name: &str, error: &dyn Display| {
             format!("{} cannot be read: {error}", store.directory().join(name).display())
         };
+        let election = found.election.as_deref().map(ElectionState::of_text).transpose();
+        self.election = election.map_err(|error| unreadable(ELECTION_FILE, &error))?;
         match &found.snapshot {
             Some((id, bytes)) => {
                 let restored = self.restore_snapshot(*id, bytes.clone(), raft, timeline);
@@ -161,8 +163,6 @@ impl Loader {
             }
             None => tracing::info!("no local metadata snapshot; fetching from the controllers"),
         }
-        let election = found.election.as_deref().map(ElectionState::of_text).transpose();
-        self.election = election.map_err(|error| unreadable(ELECTION_FILE, &error))?;
         Ok(())
     }
 

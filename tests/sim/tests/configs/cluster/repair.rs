@@ -132,15 +132,14 @@ fn missing_records_count_as_lost_unless_another_replica_has_deleted_them() {
         } else {
             [0, 2].into_iter().for_each(|node| cluster.stop(node));
             (0..3).for_each(|node| remove(&mut cluster, node, "t", 1..2));
-            // The replica that asks first counts the loss. A later one copies the gap.
-            cluster.start(1);
-            cluster.run_ms(100);
             [0, 2].into_iter().for_each(|node| cluster.start(node));
         }
         cluster.start(1);
         cluster.run_ms(20_000);
-        let counts = NodeReport::new(cluster.world().reports(1)).replicas();
-        assert_eq!((counts.damaged, counts.lost_offsets), (0, lost));
+        // The replica that asks first counts the loss. A later one copies the gap.
+        let counts = [0, 1, 2].map(|it| NodeReport::new(cluster.world().reports(it)).replicas());
+        let counts = counts.map(|it| (it.damaged, it.lost_offsets));
+        assert_eq!(counts.into_iter().max(), Some((0, lost)), "{counts:?}");
         assert_eq!(records(&mut cluster, 1, "t"), RECORDS - 3);
     }
 }
