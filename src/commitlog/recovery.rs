@@ -8,6 +8,9 @@
 //! The log directory has replayed its journals by then (`journal/replay.rs`), so the segments have
 //! every record that was acknowledged as durable. `docs/contributing/log_recovery.md` lists the
 //! cases.
+//!
+//! In the broker, `LogDirManager::load` prepares the log directories, and `LogSet::open` queues
+//! each recovery. `broker_services/cluster/lifecycle.rs` lists the stages of the whole startup.
 
 mod checkpoints;
 mod completion;

@@ -1,6 +1,9 @@
 //! Keeps the queue of one disk short, by adapting the limit on write-back and the shared rate of
 //! background work to its measured latency (decisions 0075 and 0113). Any shard's sample advances
 //! it, once per interval.
+//!
+//! The latency is that of *steps*: single write-backs, readaheads and small uncached reads, each of
+//! a bounded size.
 
 use base::{Duration, Instant};
 use io_api::{BUSY_SAMPLE_INTERVAL, DiskLimits, DiskSample};

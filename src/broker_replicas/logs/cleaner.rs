@@ -6,8 +6,9 @@
 //! is busy or waits for that memory, the express lane takes the coordinators' logs and small ones,
 //! with a small map from the node's reserve. A long compaction therefore delays only large logs.
 //!
-//! A running compaction is slowed only by the two rates in its [`CleaningLimits`]: the configured
-//! one, and the budget that the `scheduler` sets for its log directory.
+//! Two rates in its [`CleaningLimits`] throttle the I/O of a running compaction: the configured
+//! one, and the budget that the `scheduler` sets for its log directory. A compaction also yields to
+//! requests after each `TURN_WORK` of CPU work.
 
 mod backlog;
 #[cfg(test)]

@@ -89,6 +89,7 @@ pub struct ManagedLog {
     unconfirmed_end: Offset,
     /// The condition that was last reported to the shard's checks, repairs and metrics.
     reported: Condition,
+    /// Whether it may not fetch as a follower until its missing segments are restored.
     is_held_back: bool,
 }
 
@@ -462,7 +463,8 @@ impl ManagedLog {
         self.is_held_back
     }
 
-    /// Only a log that has not fetched yet may be held back, or the high watermark waits for it.
+    /// Suspends fetching while segments are missing, so that the follower stays out of the ISR.
+    /// Call this only before the first fetch, or the leader's high watermark would wait for it.
     pub(super) fn hold_back_if_incomplete(&mut self) {
         self.is_held_back = self.lacks_segments();
     }

@@ -71,16 +71,17 @@ impl Attempt<'_> {
     pub(super) fn resumed_walk(&mut self, files: &SegmentFiles) -> Option<Box<Walk>> {
         let SegmentCheckpoint { name, first_timestamp, index, aborted, .. } =
             *self.checkpoints.chosen.take_if(|it| it.segment == files.base)?;
-        let (segment, offset, recovers) = (files.base, name.offset, !self.is_reload());
-        if recovers {
+        let (segment, offset, validates) = (files.base, name.offset, !self.is_reload());
+        if validates {
             self.note(Case::Unflushed, format_args!("recovering segment {segment} from {offset}"));
             self.recovered.push(segment);
         }
         aborted.into_iter().for_each(|it| self.rebuild.aborted.insert(it));
-        let scan = if recovers { Scanner::checking } else { Scanner::headers };
+        let scan = if validates { Scanner::checking } else { Scanner::headers };
         let scanner = scan(name.position.into(), files.log_bytes, self.params.config.tuning);
-        let mut walk = self.walk(files.clone(), scanner, index, recovers);
-        (walk.end, walk.first_timestamp, walk.follows) = (offset, Some(first_timestamp), true);
+        let mut walk = self.walk(files.clone(), scanner, index, validates);
+        (walk.end, walk.first_timestamp, walk.is_state_current) =
+            (offset, Some(first_timestamp), true);
         Some(walk)
     }
 

@@ -7,6 +7,9 @@
 //! | The rest of the segment may hide the state of a transaction. | The log ends there. |
 //! | Otherwise | The segment stays as it is, for its repair. |
 //!
+//! A crash can explain it if the shutdown was unclean, and the next segment starts above the
+//! recovery point, the log start offset and the first dirty offset.
+//!
 //! A kept segment has no `.index`, because a new one would describe only its intact part. Every
 //! start therefore finds the damage again, until the repair has replaced the files.
 
@@ -61,7 +64,7 @@ impl Attempt<'_> {
         self.recovers_from = self.recovers_from.max(next);
         self.waiting.push_front(SegmentFiles { index_bytes: Some(0), ..walk.files });
         done_or_missing(self.files.one(removal(self.path(base, names::INDEX))).await)?;
-        if walk.follows && self.rebuild.skip_to(next) {
+        if walk.is_state_current && self.rebuild.skip_to(next) {
             self.cross_boundary(next).await?;
         }
         Ok(())

@@ -17,7 +17,9 @@ impl Attempt<'_> {
     /// Whether the log ends with this intact segment, because batches may be missing after it.
     pub(super) async fn ends_log_at_gap(&mut self, walk: &Walk) -> IoResult<bool> {
         let (end, next) = (walk.end, self.waiting.front().map(|next| next.base));
-        let Some(next) = next.filter(|next| walk.recovers && *next > end) else { return Ok(false) };
+        let Some(next) = next.filter(|next| walk.validates && *next > end) else {
+            return Ok(false);
+        };
         if self.is_durable_below(next) || self.is_sealed(walk, next).await? {
             if !self.is_compacted() {
                 self.note(Case::Gap, format_args!("no records from {end} up to {next}"));

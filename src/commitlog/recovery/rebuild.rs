@@ -102,10 +102,15 @@ impl Rebuild {
     }
 
     /// Replays a batch. `follows` is true once the walk connects to the state without a gap.
-    pub(super) fn take(&mut self, header: &BatchHeader, records: &Bytes, follows: &mut bool) {
-        *follows |= header.base_offset <= self.end;
+    pub(super) fn take(
+        &mut self,
+        header: &BatchHeader,
+        records: &Bytes,
+        is_state_current: &mut bool,
+    ) {
+        *is_state_current |= header.base_offset <= self.end;
         self.has_seen_transactions |= header.is_transactional();
-        if !self.is_skipped && *follows && header.last_offset() >= self.end {
+        if !self.is_skipped && *is_state_current && header.last_offset() >= self.end {
             if let Some(aborted) = self.producers.replay(header, records) {
                 self.aborted.insert(aborted);
             }

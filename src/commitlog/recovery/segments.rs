@@ -30,7 +30,7 @@ impl Attempt<'_> {
             return Ok(());
         };
         self.scan(&mut walk).await?;
-        if walk.invalid.is_some() && !walk.recovers {
+        if walk.invalid.is_some() && !walk.validates {
             // A cleanly closed segment is invalid, so it is recovered from its start.
             self.note(Case::EndUnreadable, format_args!("recovering segment {}", walk.files.base));
             walk = self.recovering(walk.files);
@@ -156,7 +156,9 @@ impl Attempt<'_> {
         self.last = Last { index: walk.index, first_timestamp, end: walk.end };
         self.files.all(changes, done_or_missing).await?;
         match self.waiting.front().map(|next| next.base) {
-            Some(next) if walk.recovers && walk.follows => self.cross_boundary(next).await,
+            Some(next) if walk.validates && walk.is_state_current => {
+                self.cross_boundary(next).await
+            }
             _ => Ok(()),
         }
     }
@@ -166,7 +168,7 @@ impl Attempt<'_> {
     /// log rolls there and crashes before the seal and the next checkpoint, that segment is not
     /// recovered again.
     fn must_complete_indexes(&self, walk: &Walk) -> bool {
-        walk.recovers
+        walk.validates
             && self.waiting.is_empty()
             && walk.valid_bytes > 0
             && walk.end <= self.found.recovery_point

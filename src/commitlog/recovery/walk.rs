@@ -36,7 +36,7 @@ pub(super) struct Walk {
     indexed: Option<Offset>,
     pub(super) scanner: Scanner,
     /// Whether it validates every batch. Otherwise it reads only their headers.
-    pub(super) recovers: bool,
+    pub(super) validates: bool,
     pub(super) index: SegmentIndex,
     pub(super) positions: BatchPositions,
     pub(super) first_timestamp: Option<i64>,
@@ -46,7 +46,7 @@ pub(super) struct Walk {
     /// What is wrong with the bytes from there on.
     pub(super) invalid: Option<Invalid>,
     /// Whether the producer state covers the batches so far.
-    pub(super) follows: bool,
+    pub(super) is_state_current: bool,
 }
 
 impl Attempt<'_> {
@@ -56,15 +56,15 @@ impl Attempt<'_> {
         files: SegmentFiles,
         scanner: Scanner,
         index: SegmentIndex,
-        recovers: bool,
+        validates: bool,
     ) -> Box<Walk> {
-        let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
+        let is_state_current = scanner.position() == 0 && files.base <= self.rebuild.end;
         let path = self.path(files.base, names::LOG);
         let entry = index.offsets().last();
         let entry = entry.filter(|it| u64::from(it.position) == scanner.position());
         Box::new(Walk {
             indexed: entry.map(|it| files.base.plus(it.relative_offset.into())),
-            uncached: recovers.then(|| FileRef::uncached(&path)),
+            uncached: validates.then(|| FileRef::uncached(&path)),
             log: FileRef::new(path),
             end: files.base,
             jump: None,
@@ -72,12 +72,12 @@ impl Attempt<'_> {
             valid_bytes: scanner.position(),
             files,
             scanner,
-            recovers,
+            validates,
             index,
             positions: BatchPositions::default(),
             first_timestamp: None,
             invalid: None,
-            follows,
+            is_state_current,
         })
     }
 
@@ -142,9 +142,10 @@ impl Walk {
         flips: &mut EpochFlips,
     ) -> bool {
         let base = self.files.base;
-        let loaded = (!self.recovers).then(|| self.index.offsets().last().copied()).flatten();
+        let loaded = (!self.validates).then(|| self.index.offsets().last().copied()).flatten();
         let mut new_epoch = false;
-        let (end, valid_bytes, follows) = (&mut self.end, &mut self.valid_bytes, &mut self.follows);
+        let (end, valid_bytes, is_state_current) =
+            (&mut self.end, &mut self.valid_bytes, &mut self.is_state_current);
         let mut in_order = true;
         let walked = self.scanner.feed(bytes, |position, header, records| {
             let next = header.next_offset();
@@ -184,10 +185,10 @@ impl Walk {
             } else if next > log_start {
                 new_epoch |= epochs.restore(header.leader_epoch, header.base_offset.max(log_start));
             }
-            if self.recovers {
+            if self.validates {
                 rebuild.take_deleted(header, &records);
             }
-            rebuild.take(header, &records, follows);
+            rebuild.take(header, &records, is_state_current);
             *end = next;
             *valid_bytes = position + header.batch_bytes().unwrap_or(0) as u64;
             ControlFlow::Continue(())

@@ -58,7 +58,8 @@ pub(super) fn floor(class: WorkClass, it: Conditions, config: &BrokerConfig) -> 
         }
         // A consumer that lags outruns the producers.
         WorkClass::Readahead => cold_rate.max(it.live_rate + it.live_rate / 4),
-        // A compaction reads each new byte twice, and may write it again.
+        // A compaction reads each new byte twice, and may write it again. It has no setting for a
+        // minimum rate, so it uses that of cold reads.
         WorkClass::Compaction => cold_rate.max(3 * it.write_rate),
         WorkClass::Repairs => part_of(repair_rate(config)),
         WorkClass::Checks => CHECK_RATE_MIN,
