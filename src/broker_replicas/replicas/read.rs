@@ -6,7 +6,7 @@ use io_api::Part;
 use protocol::ErrorCode;
 use shard_messages::{
     ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched, FetchedDetails,
-    Follower, Parts, ReadCause, Readiness,
+    Follower, Parts, Readiness,
 };
 use tiering::read::{FailureKind, Read as RemoteRead};
 
@@ -77,7 +77,7 @@ impl Reader {
                 (blocker, budget) = (Some(on), budget.saturating_sub(part.bytes_max));
                 continue;
             }
-            if fetched.error == ErrorCode::NOT_LEADER_OR_FOLLOWER && is_deleted(cx, params, part) {
+            if fetched.error == ErrorCode::NOT_LEADER_OR_FOLLOWER && is_unknown(cx, mode, part) {
                 fetched.error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
             }
             readiness += fetched.readiness;
@@ -343,13 +343,11 @@ fn is_in_doubt(log: &Log, offset: Offset) -> bool {
     log.is_doubtful(offset) && log.missing_until(offset).is_some()
 }
 
-/// Whether the topic was deleted while a consumer waited. At the first read, this shard may merely
-/// not know the topic yet.
+/// Whether a consumer reads a topic that this shard's metadata lacks. It can be deleted while the
+/// fetch waits, or on its way from the home shard.
 #[cold]
-fn is_deleted(cx: &Context<'_>, params: &FetchParams, part: &FetchPartition) -> bool {
-    params.cause == ReadCause::Reread
-        && params.mode.follower.is_none()
-        && cx.topic_name(part.key.topic).is_none()
+fn is_unknown(cx: &Context<'_>, mode: &FetchMode, part: &FetchPartition) -> bool {
+    mode.is_consumer() && cx.image.is_some_and(|image| image.topic(part.key.topic).is_none())
 }
 
 #[inline]

@@ -683,3 +683,12 @@ fn a_shutdown_writes_the_batches_that_wait_for_a_later_turn() {
     let Some((1, Reply::Append(result))) = test.shard.reply() else { panic!("no reply") };
     assert!(result.partitions.iter().all(|it| it.error == OK));
 }
+
+#[test]
+fn a_fetch_that_arrives_after_the_deletion_of_its_topic_is_told_that_the_topic_is_unknown() {
+    let (Fixture { mut shard, mut replicas }, image) = (Fixture::new(0), Default::default());
+    let cx = &mut Context { image: Some(&image), ..shard.cx() };
+    replicas.handle_request(cx, requester(1), Request::Fetch(fetch_params(1)));
+    let Some((_, Reply::Fetch(fetched))) = shard.reply() else { panic!("no reply") };
+    assert_eq!(fetched[0].error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+}
