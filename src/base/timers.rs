@@ -42,6 +42,12 @@ impl<T> Timers<T> {
         self.queue.first_key_value().map(|(id, _)| id.at)
     }
 
+    /// The timers that are due at `now`, in order.
+    pub fn due(&self, now: Instant) -> impl Iterator<Item = &T> {
+        let due = self.queue.iter().take_while(move |(id, _)| id.at <= now);
+        due.filter_map(|(_, token)| self.values.get(*token))
+    }
+
     /// Removes the earliest timer if it is due at `now`.
     pub fn expired(&mut self, now: Instant) -> Option<T> {
         let entry = self.queue.first_entry()?;

@@ -70,6 +70,10 @@ impl Reporter {
         &self.traffic
     }
 
+    pub(crate) fn is_listing_groups(&self) -> bool {
+        matches!(self.draft, Some((_, Stage::Groups(_))))
+    }
+
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
         if self.draft.is_some() { Some(now) } else { self.schedule.next_timer(now) }
     }

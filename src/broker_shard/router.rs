@@ -180,6 +180,9 @@ impl Router {
             }
             Event::File { .. } => unreachable!("the shard passes it to `on_file`"),
             Event::Remote(event) => self.on_remote(cx.now.mono, *event),
+            Event::Computed { token: Token::NONE, result } => {
+                self.coordinators.on_computed(cx, &mut self.replicas.coordinator_logs(), result);
+            }
             Event::Computed { token, result } => {
                 let (handlers, node) = self.handlers();
                 handlers.on_computed(cx, node, token, result);
@@ -255,6 +258,9 @@ impl Router {
             self.route_transaction_results(cx);
             self.route_share_results(cx);
             self.coordinators.end_of_turn(cx, &mut self.replicas.coordinator_logs());
+            if !self.reporter.is_listing_groups() {
+                self.coordinators.start_computations(cx);
+            }
         }
         if let Some(change) = self.mover.leaving() {
             self.advance_departure(cx, change);

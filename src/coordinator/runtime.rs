@@ -9,14 +9,17 @@ use bytes::Bytes;
 use io_api::{Tunable, Tuning};
 
 use crate::outbox::{Outbox, Output};
+use crate::position::Position;
 use crate::replay::{LoadError, replay_batches};
-use crate::state_machine::{CoordinatorError, Marker, StateMachine, Turn};
+use crate::state_machine::{CoordinatorError, Marker, StateMachine, Step, Turn};
 use crate::writer::{Append, Discarded, WriteConfig, Writer};
 
 /// The delay before appending what a state machine wrote while it rolled back a rejected batch.
 const APPEND_BACKOFF: Duration = Duration::from_millis(10);
 /// The work of compressing batches per turn, in the unit of the crate `records`.
 const COMPRESSION_WORK: Tunable = Tunable::new("coordinator compression", 100, 512 << 10);
+/// A [step](StateMachine::step_size) of this size takes up to 3 ms.
+const INLINE_STEP_MAX: Tunable = Tunable::new("coordinator step", 8, 8_192);
 
 /// The life cycle of a coordinator.
 ///
@@ -55,6 +58,16 @@ pub struct Coordinator<M: StateMachine> {
     queued: VecDeque<(Instant, Token, M::Request)>,
     flush_at: Option<Instant>,
     work: usize,
+    large: LargeSteps<M>,
+}
+
+/// What waits for [`Coordinator::run_large_steps`]. A large write waits among the other writes.
+struct LargeSteps<M: StateMachine> {
+    are_due: bool,
+    reads: Vec<(Token, M::Request)>,
+    events: Vec<M::Event>,
+    /// The end of their last write. Its commit takes as long, because it updates a second copy.
+    written: Position,
 }
 
 impl<M: StateMachine> Coordinator<M> {
@@ -79,6 +92,12 @@ impl<M: StateMachine> Coordinator<M> {
             queued: VecDeque::new(),
             flush_at: None,
             work: 0,
+            large: LargeSteps {
+                are_due: false,
+                reads: Vec::new(),
+                events: Vec::new(),
+                written: Position::default(),
+            },
         }
     }
 
@@ -150,8 +169,14 @@ impl<M: StateMachine> Coordinator<M> {
     pub fn handle(&mut self, now: Now, request: M::Request, ticket: Token) {
         let error = match self.phase {
             Phase::Active => {
-                if M::may_write(&request) && !(self.queued.is_empty() && self.admits_writes()) {
+                let is_large = self.is_large(Step::Request(&request));
+                if M::may_write(&request)
+                    && (is_large || !self.queued.is_empty() || !self.admits_writes())
+                {
                     self.queued.push_back((now.mono + self.config.commit_timeout, ticket, request));
+                } else if is_large {
+                    self.large.are_due = true;
+                    self.large.reads.push((ticket, request));
                 } else {
                     self.run(now, |machine, turn| machine.handle(turn, request, ticket));
                 }
@@ -163,8 +188,12 @@ impl<M: StateMachine> Coordinator<M> {
         self.outbox.respond(ticket, M::error_response(&request, error));
     }
 
-    /// Delivers the result of an action. Events are never queued.
+    /// Delivers the result of an action. Events never wait for the writer.
     pub fn on_event(&mut self, now: Now, event: M::Event) {
+        if self.is_large(Step::Event(&event)) {
+            self.large.are_due = true;
+            return self.large.events.push(event);
+        }
         self.run(now, |machine, turn| machine.on_event(turn, event));
     }
 
@@ -205,13 +234,12 @@ impl<M: StateMachine> Coordinator<M> {
     pub fn flush(&mut self, now: Now, mut append: impl FnMut(&Append) -> Result<(), i16>) {
         let mut budget = COMPRESSION_WORK.count(self.writer.tuning());
         while self.phase == Phase::Active {
-            while self.admits_writes()
-                && let Some((deadline, ticket, request)) = self.queued.pop_front()
-            {
-                self.run(now, |machine, turn| {
-                    turn.deadline = deadline;
-                    machine.handle(turn, request, ticket);
-                });
+            while let Some((.., request)) = self.queued.front().filter(|_| self.admits_writes()) {
+                if self.is_large(Step::Request(request)) {
+                    self.large.are_due = true;
+                    break;
+                }
+                self.handle_queued(now);
             }
             let Poll::Ready(next) = self.writer.next_append(&mut budget) else {
                 self.flush_at = Some(now.mono);
@@ -231,6 +259,33 @@ impl<M: StateMachine> Coordinator<M> {
             }
         }
         self.expire(now.mono);
+    }
+
+    /// Whether the host should call [`Self::run_large_steps`].
+    pub fn has_large_steps(&self) -> bool {
+        self.large.are_due && self.phase == Phase::Active
+    }
+
+    /// Runs everything that is ready, whatever its size. This can take tens of milliseconds.
+    pub fn run_large_steps(&mut self, now: Now) {
+        self.large.are_due = false;
+        self.advance_commit(now);
+        let before = self.writer.written();
+        for (ticket, request) in std::mem::take(&mut self.large.reads) {
+            self.run(now, |machine, turn| machine.handle(turn, request, ticket));
+        }
+        for event in std::mem::take(&mut self.large.events) {
+            self.run(now, |machine, turn| machine.on_event(turn, event));
+        }
+        while !self.queued.is_empty() && self.admits_writes() {
+            self.handle_queued(now);
+        }
+        if self.machine.next_timer().is_some_and(|at| at <= now.mono) {
+            self.run(now, M::on_timer);
+        }
+        if self.writer.written() > before {
+            self.large.written = self.writer.written();
+        }
     }
 
     /// Completes the oldest batch in flight with its last offset or a Kafka error code. An error
@@ -263,15 +318,18 @@ impl<M: StateMachine> Coordinator<M> {
             return None;
         }
         let queued = self.queued.front().map(|(deadline, ..)| *deadline);
-        let timers =
-            [self.machine.next_timer(), self.outbox.next_deadline(), queued, self.flush_at];
+        let machine = self.machine.next_timer().filter(|_| !self.large.are_due);
+        let timers = [machine, self.outbox.next_deadline(), queued, self.flush_at];
         Instant::earliest(timers)
     }
 
     /// Runs the timers that are due.
     pub fn on_timer(&mut self, now: Now) {
         self.flush_at = None;
-        self.run(now, M::on_timer);
+        match self.is_large(Step::Timer(now.mono)) {
+            true => self.large.are_due = true,
+            false => self.run(now, M::on_timer),
+        }
         self.expire(now.mono);
     }
 
@@ -285,6 +343,9 @@ impl<M: StateMachine> Coordinator<M> {
         debug_assert!(self.outbox.next_deadline().is_none(), "no response waits after an unload");
         self.outbox.drop_ready_actions();
         self.fail_queued(self.queued.len(), error);
+        for (ticket, request) in self.large.reads.drain(..) {
+            self.outbox.respond(ticket, M::error_response(&request, error));
+        }
     }
 
     /// The next response or action that is ready.
@@ -310,6 +371,18 @@ impl<M: StateMachine> Coordinator<M> {
         }
     }
 
+    fn is_large(&self, step: Step<'_, M>) -> bool {
+        self.machine.step_size(step, &self.metadata) > INLINE_STEP_MAX.count(self.writer.tuning())
+    }
+
+    fn handle_queued(&mut self, now: Now) {
+        let (deadline, ticket, request) = self.queued.pop_front().expect("a request is queued");
+        self.run(now, |machine, turn| {
+            turn.deadline = deadline;
+            machine.handle(turn, request, ticket);
+        });
+    }
+
     /// Requests also queue behind an unchecked transactional batch. Otherwise rejecting a fenced
     /// producer would roll back the writes of other clients.
     fn admits_writes(&self) -> bool {
@@ -319,6 +392,14 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     fn commit(&mut self, now: Now) {
+        if self.writer.committed() < self.large.written {
+            self.large.are_due |= self.writer.can_advance();
+        } else {
+            self.advance_commit(now);
+        }
+    }
+
+    fn advance_commit(&mut self, now: Now) {
         if let Some(position) = self.writer.advance() {
             self.outbox.release(position);
             self.run(now, |machine, turn| machine.on_commit(turn, position));
@@ -326,6 +407,7 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     fn rollback(&mut self, now: Now, discarded: Discarded, code: i16) {
+        self.large.written = self.large.written.min(discarded.start);
         self.outbox.fail_after(discarded.start, |response| {
             M::fail_response(response, CoordinatorError::AppendFailed(code))
         });

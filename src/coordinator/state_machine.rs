@@ -57,6 +57,12 @@ pub trait StateMachine: Sized {
         false
     }
 
+    /// How many names, members or partitions a step would visit at once, roughly. The host runs a
+    /// large step on another thread. The estimate itself must be cheap.
+    fn step_size(&self, _step: Step<'_, Self>, _metadata: &Self::Metadata) -> usize {
+        0
+    }
+
     /// Handles a request. Every ticket gets exactly one response. A state machine that keeps a
     /// ticket for a later turn sets its own deadline for it.
     fn handle(&mut self, turn: &mut Turn<'_, Self>, request: Self::Request, ticket: Token);
@@ -92,6 +98,17 @@ pub trait StateMachine: Sized {
 
     /// Turns a response that was waiting for a commit into an error response.
     fn fail_response(response: Self::Response, error: CoordinatorError) -> Self::Response;
+}
+
+/// The input of a callback.
+#[derive(derive_more::Debug)]
+pub enum Step<'a, M: StateMachine> {
+    /// Of [`StateMachine::handle`].
+    Request(#[debug(skip)] &'a M::Request),
+    /// Of [`StateMachine::on_event`].
+    Event(#[debug(skip)] &'a M::Event),
+    /// Of [`StateMachine::on_timer`].
+    Timer(Instant),
 }
 
 /// Why the runtime fails a request.

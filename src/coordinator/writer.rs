@@ -396,6 +396,10 @@ impl Writer {
         self.high_watermark = self.high_watermark.max(end);
     }
 
+    pub(crate) fn can_advance(&self) -> bool {
+        self.appended.front().is_some_and(|(_, last)| *last < self.high_watermark)
+    }
+
     /// Commits the batches below the high watermark. Returns the new position if it moved.
     pub(crate) fn advance(&mut self) -> Option<Position> {
         let (before, end) = (self.committed, self.high_watermark);

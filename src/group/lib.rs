@@ -23,6 +23,7 @@ mod placement;
 mod record;
 mod report;
 mod share;
+mod step_size;
 mod streams;
 mod turn;
 

@@ -2,7 +2,9 @@
 
 use base::{Instant, Random, Token};
 use bytes::Bytes;
-use coordinator::{CoordinatorError, Marker, Position, ReplayError, Replayed, StateMachine, Turn};
+use coordinator::{
+    CoordinatorError, Marker, Position, ReplayError, Replayed, StateMachine, Step, Turn,
+};
 use metadata::Image;
 use protocol::{ErrorCode, GroupRecord, OffsetCommitValue};
 
@@ -14,6 +16,7 @@ use crate::message::{
 };
 use crate::offsets::OffsetManager;
 use crate::record::STRING_BYTES_MAX;
+use crate::step_size;
 use crate::turn::Machine;
 
 /// All groups and offsets of the partition.
@@ -112,6 +115,15 @@ impl StateMachine for GroupCoordinator {
 
     fn is_busy(&self) -> bool {
         self.offsets.is_busy()
+    }
+
+    fn step_size(&self, step: Step<'_, Self>, image: &Image) -> usize {
+        let (groups, offsets) = (&self.groups, &self.offsets);
+        match step {
+            Step::Request(it) => step_size::of_request(groups, offsets, image, &it.request),
+            Step::Event(it) => groups.group_size(&it.group),
+            Step::Timer(now) => groups.timer_size(now).max(step_size::of_slice(offsets)),
+        }
     }
 
     fn handle(&mut self, turn: &mut Turn<'_, Self>, envelope: GroupEnvelope, ticket: Token) {

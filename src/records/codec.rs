@@ -195,6 +195,11 @@ impl Compressor {
         if let Compressor::Zstd(encoder) = self { encoder.pending_bytes() } else { 0 }
     }
 
+    /// The work of creating large tables since the last call.
+    pub(crate) fn take_setup_work(&mut self) -> usize {
+        if let Compressor::Zstd(encoder) = self { encoder.take_setup_work() } else { 0 }
+    }
+
     /// The memory of the encoder and of the output, each unless it is small.
     pub(crate) fn large_bytes(&self) -> usize {
         let encoder = if let Compressor::Zstd(it) = self { it.allocated_bytes() } else { 0 };

@@ -178,6 +178,7 @@ impl RecordCopier {
                 return Ok(true);
             }
             self.work += (self.plain_bytes - before) as usize * self.read_work;
+            self.work += self.builder.compressor.take_setup_work();
             self.charge_up_to(self.builder.plain_bytes() - self.builder.compressor.pending_bytes());
         }
         Ok(false)

@@ -7,9 +7,13 @@ use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective;
 use zstd::zstd_safe::{self, CCtx, CParameter, InBuffer, OutBuffer, ResetDirective};
 
 use crate::output::CHUNK_BYTES;
+use crate::work;
 
-/// Higher levels add larger tables and longer searches. Those gain nothing on a batch of usual
-/// size, but take microseconds per byte on repetitive data.
+/// From this level on, matches are found in a tree.
+const TREE_LEVEL_MIN: i32 = 13;
+/// From this level on, libzstd's own searches can take microseconds per byte of repetitive data.
+const BOUNDED_SEARCH_LEVEL_MIN: i32 = 15;
+/// Higher levels add larger tables and longer searches, which gain nothing on a usual batch.
 const LEVEL_MAX: i32 = 19;
 /// The format's largest block.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
@@ -25,6 +29,8 @@ pub(crate) struct Encoder {
     /// The input that is not compressed yet.
     block: Vec<u8>,
     has_begun: bool,
+    /// How much the context has grown for this frame.
+    new_bytes: usize,
     out: Vec<u8>,
 }
 
@@ -33,17 +39,29 @@ impl Encoder {
     pub(crate) fn new(level: i32, byte_work: usize, out: Vec<u8>) -> Self {
         let level = level.clamp(zstd_safe::min_c_level(), LEVEL_MAX);
         let block_bytes = BLOCK_BYTES_MAX.min(1 << (BLOCK_WORK_MAX / byte_work).ilog2());
-        Self { context: None, level, block_bytes, block: Vec::new(), has_begun: false, out }
+        Self {
+            context: None,
+            level,
+            block_bytes,
+            block: Vec::new(),
+            has_begun: false,
+            new_bytes: 0,
+            out,
+        }
     }
 
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
-        while self.block.len() + bytes.len() > self.block_bytes {
-            let (head, rest) = bytes.split_at(self.block_bytes - self.block.len());
-            self.block.extend_from_slice(head);
-            self.compress_block(ZSTD_EndDirective::ZSTD_e_flush);
-            bytes = rest;
-        }
+    pub(crate) fn write(&mut self, bytes: &[u8]) {
         self.block.extend_from_slice(bytes);
+        if self.block.len() <= self.block_bytes {
+            return;
+        }
+        // Touching new tables takes as long as a block, so that waits for the next call.
+        if self.has_begun { self.compress_full_blocks() } else { self.begin(None) }
+    }
+
+    /// The work of touching new memory since the last call.
+    pub(crate) fn take_setup_work(&mut self) -> usize {
+        std::mem::take(&mut self.new_bytes) / work::NEW_BYTES_PER_WORK
     }
 
     pub(crate) fn written(&self) -> usize {
@@ -61,41 +79,66 @@ impl Encoder {
 
     /// Ends the frame and takes the output.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
-        self.compress_block(ZSTD_EndDirective::ZSTD_e_end);
+        if !self.has_begun {
+            self.begin(Some(self.block.len()));
+        }
+        self.compress_full_blocks();
+        let last = std::mem::take(&mut self.block);
+        self.compress(&last, ZSTD_EndDirective::ZSTD_e_end);
         std::mem::take(&mut self.out)
     }
 
-    fn compress_block(&mut self, directive: ZSTD_EndDirective) {
-        let context = self.context.get_or_insert_with(CCtx::create);
-        if !std::mem::replace(&mut self.has_begun, true) {
-            let is_last = directive == ZSTD_EndDirective::ZSTD_e_end;
-            begin(context, self.level, is_last.then_some(self.block.len()));
+    fn begin(&mut self, frame_bytes: Option<usize>) {
+        let before = self.allocated_bytes();
+        configure(self.context.get_or_insert_with(CCtx::create), self.level, frame_bytes);
+        self.has_begun = true;
+        if frame_bytes.is_none() {
+            self.compress(&[], ZSTD_EndDirective::ZSTD_e_continue);
+            self.new_bytes = self.allocated_bytes().saturating_sub(before);
         }
-        let mut input = InBuffer::around(&self.block);
+    }
+
+    /// Leaves the last block, which may end the frame.
+    fn compress_full_blocks(&mut self) {
+        let mut input = std::mem::take(&mut self.block);
+        let count = input.len().saturating_sub(1) / self.block_bytes;
+        for block in input.chunks(self.block_bytes).take(count) {
+            self.compress(block, ZSTD_EndDirective::ZSTD_e_flush);
+        }
+        input.drain(..count * self.block_bytes);
+        self.block = input;
+    }
+
+    fn compress(&mut self, bytes: &[u8], directive: ZSTD_EndDirective) {
+        let context = self.context.as_mut().expect("the frame has begun");
+        let mut input = InBuffer::around(bytes);
         loop {
-            self.out.reserve(zstd_safe::compress_bound(self.block.len()));
+            self.out.reserve(zstd_safe::compress_bound(bytes.len()));
             let end = self.out.len();
             let output = &mut OutBuffer::around_pos(&mut self.out, end);
             if context.compress_stream2(output, &mut input, directive).expect(VALID) == 0 {
                 break;
             }
         }
-        self.block.clear();
     }
 }
 
 /// The size is known if the frame has one block. libzstd then fits its window and tables to that.
-fn begin(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
+fn configure(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
     context.reset(ResetDirective::SessionAndParameters).expect(VALID);
     let mut set = |parameter| _ = context.set_parameter(parameter).expect(VALID);
     set(CParameter::CompressionLevel(level));
+    if level >= BOUNDED_SEARCH_LEVEL_MIN {
+        set(CParameter::SearchLog(4));
+        set(CParameter::TargetLength(128));
+    }
     match frame_bytes {
         // Declaring a larger size would keep `zstandard::Decoder` from reusing its context.
         Some(bytes) => set(CParameter::ContentSizeFlag(bytes <= CHUNK_BYTES)),
-        // The window and the 2.5 MB of tables of level 6. From level 13 on, most are a tree.
+        // The window and the 2.5 MB of tables of level 6. A tree needs fewer hash buckets.
         None if level > 6 => {
             set(CParameter::WindowLog(21));
-            set(CParameter::HashLog(if level < 13 { 19 } else { 17 }));
+            set(CParameter::HashLog(if level < TREE_LEVEL_MIN { 19 } else { 17 }));
             set(CParameter::ChainLog(19));
         }
         None => {}

@@ -16,7 +16,6 @@ use super::streams_config::streams_config;
 impl Hosted for GroupCoordinator {
     const TOPIC: &str = OFFSETS_TOPIC;
     type Config = GroupConfig;
-    type Counters = GroupCounters;
 
     fn create(config: &GroupConfig, random: Random) -> (Self, WriteConfig) {
         (Self::new(config.clone(), random), config.write)
@@ -28,8 +27,8 @@ impl Hosted for GroupCoordinator {
         }
     }
 
-    fn add_counters(&self, totals: &mut GroupCounters) {
-        *totals += self.counters();
+    fn totals(&self) -> GroupCounters {
+        self.counters()
     }
 }
 

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use coordinator::{
     Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
 };
-use io_api::{Tunable, Tuning};
+use io_api::{Computation, Tunable, Tuning};
 use metadata::Image;
 use shard_messages::{CoordinatorRequest, PartitionKey};
-use telemetry::CoordinatorCounts;
+use telemetry::{CoordinatorCounts, GroupCounters};
 
 use super::loader::{Loader, Progress};
 use super::log::Logs;
@@ -29,7 +29,8 @@ use super::routing::{Responses, Router};
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The delay before a failed load starts again.
 const LOAD_BACKOFF: Duration = Duration::from_secs(30);
-/// How long a request waits for its partition's log to open, or for [`CoordinatorHost::release`].
+/// How long a request waits for its partition's log to open, for its coordinator to return from a
+/// helper thread, or for [`CoordinatorHost::release`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this much work, the remaining parts of a request wait for the next turn, and so do the
@@ -49,8 +50,6 @@ pub(super) trait Hosted: StateMachine<Metadata = Image> {
     /// The topic that stores its records.
     const TOPIC: &str;
     type Config;
-    /// Totals that outlive a coordinator.
-    type Counters: Copy + Default;
 
     /// An empty state machine and the settings for its writes.
     fn create(config: &Self::Config, random: Random) -> (Self, WriteConfig);
@@ -58,8 +57,10 @@ pub(super) trait Hosted: StateMachine<Metadata = Image> {
     /// Logs anything in the loaded state that needs the operator's attention.
     fn report_load(&self, _partition: &TopicPartition) {}
 
-    /// Adds this coordinator's counters to the totals.
-    fn add_counters(&self, _totals: &mut Self::Counters) {}
+    /// Its share of the totals that outlive it. Only group coordinators have one.
+    fn totals(&self) -> GroupCounters {
+        GroupCounters::default()
+    }
 }
 
 /// Something for the host's parent to deliver.
@@ -79,9 +80,13 @@ pub(super) struct CoordinatorHost<M: Hosted> {
     image: Arc<Image>,
     expiry: ExpiryGuard,
     partitions: SortedMap<PartitionKey, Instance<M>>,
+    /// The partitions whose coordinators have [large steps](Coordinator::has_large_steps) to run.
+    departing: SortedSet<PartitionKey>,
+    /// The coordinators that are running them on a helper thread.
+    away: SortedMap<PartitionKey, Away<M>>,
     router: Router<M::Response>,
     held: SortedSet<PartitionKey>,
-    /// Requests for partitions that are held or still opening, with their deadlines, oldest first.
+    /// Requests for partitions that are held, away or opening, with their deadlines, oldest first.
     waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
     /// Requests that were too large for one turn. They take turns, and the router bounds them.
     backlog: VecDeque<Parts<M::Request>>,
@@ -92,7 +97,7 @@ pub(super) struct CoordinatorHost<M: Hosted> {
     last_tag: u64,
     outputs: VecDeque<HostOutput<M>>,
     /// The counters of the coordinators that were unloaded.
-    retired: M::Counters,
+    retired: GroupCounters,
 }
 
 /// The coordinator of one partition.
@@ -109,6 +114,21 @@ struct Instance<M: Hosted> {
     is_dirty: bool,
 }
 
+/// What a coordinator leaves behind while it is on a helper thread.
+struct Away<M: Hosted> {
+    counters: GroupCounters,
+    /// What has happened since, in order.
+    inputs: Vec<Input<M::Event>>,
+}
+
+enum Input<E> {
+    Partition(PartitionEvent),
+    Result(E),
+}
+
+/// The result of a computation of [`CoordinatorHost::next_departure`].
+pub(super) struct Returned<M: Hosted>(PartitionKey, Instance<M>);
+
 impl<M: Hosted> CoordinatorHost<M> {
     /// A host at which up to `pending_max` request parts may wait.
     pub(super) fn new(
@@ -124,6 +144,8 @@ impl<M: Hosted> CoordinatorHost<M> {
             image: Arc::default(),
             expiry: ExpiryGuard::Off,
             partitions: SortedMap::new(),
+            departing: SortedSet::new(),
+            away: SortedMap::new(),
             router: Router::new(pending_max),
             held: SortedSet::new(),
             waiting: VecDeque::new(),
@@ -132,7 +154,7 @@ impl<M: Hosted> CoordinatorHost<M> {
             dirty: Vec::new(),
             last_tag: 0,
             outputs: VecDeque::new(),
-            retired: M::Counters::default(),
+            retired: GroupCounters::default(),
         }
     }
 
@@ -145,14 +167,16 @@ impl<M: Hosted> CoordinatorHost<M> {
     }
 
     /// The totals of all coordinators that it has run.
-    pub(super) fn counters(&self) -> M::Counters {
+    pub(super) fn counters(&self) -> GroupCounters {
         let mut totals = self.retired;
-        self.partitions.values().for_each(|it| it.coordinator.machine().add_counters(&mut totals));
+        self.partitions.values().for_each(|it| totals += it.coordinator.machine().totals());
+        self.away.values().for_each(|it| totals += it.counters);
         totals
     }
 
     pub(super) fn counts(&self) -> CoordinatorCounts {
         let mut counts = CoordinatorCounts::default();
+        self.away.values().for_each(|_| counts.active += 1);
         for instance in self.partitions.values() {
             match instance.coordinator.phase() {
                 Phase::Active => counts.active += 1,
@@ -162,6 +186,11 @@ impl<M: Hosted> CoordinatorHost<M> {
             }
         }
         counts
+    }
+
+    /// Whether [`Self::active`] lacks a state machine that is on a helper thread.
+    pub(super) fn is_any_away(&self) -> bool {
+        !self.away.is_empty()
     }
 
     /// The loaded state machines in order of their partitions, from `first` on.
@@ -227,6 +256,9 @@ impl<M: Hosted> CoordinatorHost<M> {
         key: PartitionKey,
         event: &PartitionEvent,
     ) {
+        if let Some(away) = self.away.get_mut(&key) {
+            return away.inputs.push(Input::Partition(event.clone()));
+        }
         let fresh_tag = self.next_tag();
         let Some(instance) = self.touch(key) else {
             if let PartitionEvent::Elected { name, epoch } = event
@@ -259,7 +291,9 @@ impl<M: Hosted> CoordinatorHost<M> {
     pub(super) fn on_event(&mut self, now: Now, key: PartitionKey, event: M::Event) {
         let is_stale =
             self.outputs.iter().any(|it| matches!(it, HostOutput::Unloaded(it) if *it == key));
-        if let Some(instance) = self.touch(key).filter(|_| !is_stale) {
+        if let Some(away) = self.away.get_mut(&key).filter(|_| !is_stale) {
+            away.inputs.push(Input::Result(event));
+        } else if let Some(instance) = self.touch(key).filter(|_| !is_stale) {
             instance.coordinator.on_event(now, event);
         }
     }
@@ -301,7 +335,11 @@ impl<M: Hosted> CoordinatorHost<M> {
     /// When the host needs its next turn; `now` if it has unflushed work.
     #[inline]
     pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if !self.dirty.is_empty() || !self.outputs.is_empty() || !self.backlog.is_empty() {
+        if !(self.dirty.is_empty()
+            && self.outputs.is_empty()
+            && self.backlog.is_empty()
+            && self.departing.is_empty())
+        {
             return Some(now);
         }
         let waiting = self.waiting.front().map(|(deadline, ..)| *deadline);
@@ -353,6 +391,9 @@ impl<M: Hosted> CoordinatorHost<M> {
                 self.unload(now, key);
                 self.load(now, logs, key, name, epoch);
             } else {
+                if instance.coordinator.has_large_steps() {
+                    self.departing.insert(key);
+                }
                 instance.schedule(&mut self.timers, key);
                 self.collect_outputs(key);
             }
@@ -361,6 +402,42 @@ impl<M: Hosted> CoordinatorHost<M> {
 
     pub(super) fn next_output(&mut self) -> Option<HostOutput<M>> {
         self.outputs.pop_front()
+    }
+
+    /// Takes out a coordinator with large steps, for a helper thread. Its input waits until
+    /// [`Self::on_returned`]. Call it after [`Self::flush`].
+    pub(super) fn next_departure(&mut self, now: Now) -> Option<Computation>
+    where
+        Coordinator<M>: Send + 'static,
+    {
+        let key = self.departing.pop_first()?;
+        let mut instance = self.partitions.remove(&key).expect("an unload cancels the departure");
+        if let Some((_, timer)) = instance.timer.take() {
+            self.timers.cancel(timer);
+        }
+        let counters = instance.coordinator.machine().totals();
+        self.away.insert(key, Away { counters, inputs: Vec::new() });
+        Some(Computation::new(Token::NONE, move || {
+            instance.coordinator.run_large_steps(now);
+            Returned(key, instance)
+        }))
+    }
+
+    /// Tells a coordinator what it has missed. It appends and responds only after that.
+    pub(super) fn on_returned(&mut self, now: Now, logs: &mut impl Logs, returned: Returned<M>) {
+        let Returned(key, mut instance) = returned;
+        let away = self.away.remove(&key).expect("a coordinator returns once");
+        instance.coordinator.guard_expiry(self.expiry);
+        instance.coordinator.update_metadata(now, Arc::clone(&self.image));
+        self.partitions.insert(key, instance);
+        self.touch(key);
+        for input in away.inputs {
+            match input {
+                Input::Partition(event) => self.on_partition_event(now, logs, key, &event),
+                Input::Result(event) => self.on_event(now, key, event),
+            }
+        }
+        self.dispatch_waiting(now, logs, key);
     }
 
     fn dispatch_parts(&mut self, now: Now, logs: &impl Logs, mut parts: Parts<M::Request>) {
@@ -384,7 +461,7 @@ impl<M: Hosted> CoordinatorHost<M> {
         ticket: Token,
         part: CoordinatorRequest<M::Request>,
     ) -> usize {
-        let is_held = self.held.contains(&part.key);
+        let is_held = self.held.contains(&part.key) || self.away.contains_key(&part.key);
         let error = if !is_held && let Some(instance) = self.touch(part.key) {
             instance.coordinator.take_work();
             instance.coordinator.handle(now, part.request, ticket);
@@ -445,12 +522,13 @@ impl<M: Hosted> CoordinatorHost<M> {
         let Some(instance) = self.partitions.get_mut(&key) else { return };
         tracing::debug!(partition = %instance.name, "unloading coordinator");
         instance.coordinator.unload(now);
-        instance.coordinator.machine().add_counters(&mut self.retired);
+        self.retired += instance.coordinator.machine().totals();
         if let Some((_, timer)) = instance.timer {
             self.timers.cancel(timer);
         }
         self.collect_outputs(key);
         self.partitions.remove(&key);
+        self.departing.remove(&key);
         self.outputs.push_back(HostOutput::Unloaded(key));
     }
 

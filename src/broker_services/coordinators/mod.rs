@@ -15,6 +15,7 @@ mod streams_config;
 mod tests;
 mod transactions;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use broker_replicas::mail::Requester;
 use broker_replicas::replicas::{CoordinatorLogs, Verification};
 use broker_replicas::setup::Setup;
 use group::{GroupCoordinator, GroupEnvelope, GroupRequest, StateRequests, StateResponses};
-use io_api::{FileOutcome, Tunable};
+use io_api::{Effect, FileOutcome, Tunable};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use shard_messages::{CoordinatorRequest, PartitionKey, Progress, Reply};
@@ -124,6 +125,9 @@ impl Coordinators {
         from: GroupCursor,
         report: &mut Groups,
     ) -> Option<GroupCursor> {
+        if self.groups.is_any_away() {
+            return Some(from);
+        }
         report_slice(&self.groups, from, |it, position, budget| {
             it.report(now_ms, position, budget, report)
         })
@@ -330,6 +334,26 @@ impl Coordinators {
         self.groups.on_time(now, logs);
         self.transactions.on_time(now, logs);
         self.shares.on_time(now, logs);
+    }
+
+    /// Gives the coordinators with large steps to helper threads. A report of the groups waits for
+    /// them, so none may leave while one is in progress. Runs after [`Self::end_of_turn`].
+    pub fn start_computations(&mut self, cx: &mut Context<'_>) {
+        while let Some(computation) = self.groups.next_departure(cx.now) {
+            cx.effects.push(Effect::Compute(computation));
+        }
+    }
+
+    /// Completes one of [`Self::start_computations`], which have the token [`Token::NONE`].
+    pub fn on_computed(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut CoordinatorLogs<'_>,
+        result: Box<dyn Any + Send>,
+    ) {
+        self.poll(cx, replicas);
+        let returned = *result.downcast().expect("only group coordinators have large steps");
+        self.groups.on_returned(cx.now, &mut ReplicaLogs { cx, replicas }, returned);
     }
 
     /// Appends this turn's records and sends the replies. Runs before the replicas write.

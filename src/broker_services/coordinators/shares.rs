@@ -11,7 +11,6 @@ use super::host::Hosted;
 impl Hosted for ShareCoordinator {
     const TOPIC: &str = share_state::SHARE_STATE_TOPIC;
     type Config = Config;
-    type Counters = ();
 
     fn create(config: &Config, _: Random) -> (Self, WriteConfig) {
         (Self::new(*config), config.write)

@@ -10,7 +10,7 @@ use broker_replicas::mail::Requester;
 use broker_replicas::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
 use bytes::Bytes;
 use coordinator::{
-    Append, CoordinatorError, KeyValue, Position, ReplayError, Replayed, StateMachine, Turn,
+    Append, CoordinatorError, KeyValue, Position, ReplayError, Replayed, StateMachine, Step, Turn,
     WriteConfig,
 };
 use io_api::{FileSlice, Part};
@@ -31,7 +31,8 @@ const LOADING: Response = Err(CoordinatorError::Loading);
 type Response = Result<usize, CoordinatorError>;
 
 /// Each request writes one record and gets the number of records. An image sets its timer.
-struct Counter(Vec<Position>, Option<Instant>);
+/// The step size of a request is the last field.
+struct Counter(Vec<Position>, Option<Instant>, usize);
 
 impl StateMachine for Counter {
     type Request = ();
@@ -49,6 +50,10 @@ impl StateMachine for Counter {
 
     fn may_write((): &()) -> bool {
         true
+    }
+
+    fn step_size(&self, step: Step<'_, Self>, _: &Image) -> usize {
+        if matches!(step, Step::Request(())) { self.2 } else { 0 }
     }
 
     fn handle(&mut self, turn: &mut Turn<'_, Self>, (): (), ticket: Token) {
@@ -95,11 +100,10 @@ impl StateMachine for Counter {
 
 impl Hosted for Counter {
     const TOPIC: &str = "counts";
-    type Config = ();
-    type Counters = ();
+    type Config = usize;
 
-    fn create((): &(), _: Random) -> (Self, WriteConfig) {
-        (Self(Vec::new(), None), WriteConfig::default())
+    fn create(step_size: &usize, _: Random) -> (Self, WriteConfig) {
+        (Self(Vec::new(), None, *step_size), WriteConfig::default())
     }
 }
 
@@ -162,8 +166,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        Self::with_step_size(0)
+    }
+
+    fn with_step_size(step_size: usize) -> Self {
         let (host, now) = (
-            CoordinatorHost::new((), Random::new(1), 3, io_api::Tuning::DEFAULT),
+            CoordinatorHost::new(step_size, Random::new(1), 3, io_api::Tuning::DEFAULT),
             Now { mono: Instant::ZERO, wall_ms: 1 },
         );
         Self { host, log: FakeLog::default(), now, replies: Vec::new(), actions: Vec::new() }
@@ -200,6 +208,15 @@ impl Fixture {
             self.event(PartitionEvent::Appended { tag, result: Ok(Offset(offset)) });
             self.event(PartitionEvent::HighWatermark(Offset(offset + 1)));
         }
+    }
+
+    /// Sends the coordinator to a helper thread, where it stays while `meanwhile` runs.
+    fn compute(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+        let computation = self.host.next_departure(self.now).expect("a large step is due");
+        meanwhile(self);
+        let io_api::Event::<()>::Computed { result, .. } = computation.run() else { panic!() };
+        self.host.on_returned(self.now, &mut self.log, *result.downcast().unwrap());
+        self.end_turn();
     }
 
     fn run_timer(&mut self) {
@@ -371,7 +388,7 @@ fn a_changed_batch_size_limit_applies_without_a_reload() {
 #[test]
 fn a_large_request_takes_several_turns_and_lets_others_pass() {
     let mut fixture = Fixture {
-        host: CoordinatorHost::new((), Random::new(1), 1 << 16, io_api::Tuning::DEFAULT),
+        host: CoordinatorHost::new(0, Random::new(1), 1 << 16, io_api::Tuning::DEFAULT),
         ..Fixture::new()
     };
     fixture.request(&vec![OTHER; 3 * WORK_PER_TURN.default_count() / PART_WORK]);
@@ -398,4 +415,37 @@ fn the_timers_of_all_coordinators_share_the_work_of_a_turn() {
         fixture.run_timer();
         assert_eq!(fixture.actions.len(), expected);
     }
+}
+
+#[test]
+fn requests_and_commits_wait_in_order_for_a_coordinator_on_a_helper_thread() {
+    let mut fixture = Fixture::with_step_size(1 << 20);
+    fixture.elect(Counter::TOPIC, 1);
+    fixture.request(&[KEY]);
+    assert!(fixture.log.in_flight.is_empty());
+    fixture.compute(|it| {
+        it.request(&[KEY]);
+        it.request(&[KEY]);
+        assert_eq!(it.host.counts().active, 1);
+    });
+    fixture.compute(Fixture::commit);
+    fixture.commit();
+    assert!(fixture.replies.is_empty());
+    fixture.compute(|_| {});
+    assert_eq!(fixture.replies, [[Ok(1)], [Ok(2)], [Ok(3)]]);
+    assert!(fixture.host.next_departure(fixture.now).is_none());
+}
+
+#[test]
+fn a_coordinator_that_is_replaced_while_it_is_on_a_helper_thread_appends_nothing() {
+    let mut fixture = Fixture::with_step_size(1 << 20);
+    fixture.elect(Counter::TOPIC, 1);
+    fixture.request(&[KEY]);
+    fixture.compute(|it| {
+        it.event(PartitionEvent::Resigned);
+        it.elect(Counter::TOPIC, 3);
+    });
+    assert_eq!(fixture.replies, [[NOT_COORDINATOR]]);
+    assert!(fixture.log.in_flight.is_empty());
+    assert_eq!(fixture.host.counts().active, 1);
 }

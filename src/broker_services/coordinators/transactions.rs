@@ -10,7 +10,6 @@ use super::host::Hosted;
 impl Hosted for TransactionCoordinator {
     const TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
     type Config = Config;
-    type Counters = ();
 
     fn create(config: &Config, _: Random) -> (Self, WriteConfig) {
         (Self::new(config.clone()), config.write)

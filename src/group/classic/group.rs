@@ -71,6 +71,10 @@ impl Member {
         own.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
+    pub(crate) fn elements(&self) -> usize {
+        self.protocols.iter().map(|(_, metadata)| protocol_elements(metadata)).sum()
+    }
+
     fn protocol_names(&self) -> impl Iterator<Item = &Str> {
         self.protocols.iter().map(|(name, _)| name)
     }
@@ -111,6 +115,13 @@ pub(crate) struct Group {
     /// How many members support each protocol.
     support: Counts<Str>,
     joined: usize,
+    /// The sum of [`Member::elements`].
+    elements: usize,
+}
+
+/// A protocol, and the topics that its metadata can name if their names are short.
+pub(crate) fn protocol_elements(metadata: &[u8]) -> usize {
+    1 + metadata.len() / 8
 }
 
 impl Group {
@@ -134,6 +145,7 @@ impl Group {
             subscribed: None,
             support: Counts::default(),
             joined: 0,
+            elements: 0,
         }
     }
 
@@ -161,6 +173,11 @@ impl Group {
     /// How many members wait for the end of the join phase.
     pub(crate) fn joined(&self) -> usize {
         self.joined
+    }
+
+    /// The protocols and topics that the start of a generation visits.
+    pub(crate) fn elements(&self) -> usize {
+        self.elements
     }
 
     pub(crate) fn has_all_joined(&self) -> bool {
@@ -223,6 +240,7 @@ impl Group {
             self.support.update_all(&sorted_names(member.protocol_names()), false);
             self.support.update_all(&sorted_names(new.protocol_names()), true);
         }
+        self.elements = self.elements + new.elements() - member.elements();
         member.protocols = new.protocols;
         member.rebalance_timeout_ms = new.rebalance_timeout_ms;
         member.session_timeout_ms = new.session_timeout_ms;
@@ -241,6 +259,8 @@ impl Group {
             self.joined = if enters { self.joined + 1 } else { self.joined - 1 };
         }
         self.support.update_all(&sorted_names(member.protocol_names()), enters);
+        let own = member.elements();
+        self.elements = if enters { self.elements + own } else { self.elements - own };
     }
 
     /// Whether a member with these protocols may join.

@@ -22,7 +22,7 @@ use protocol::{ErrorCode, GroupMetadataValue, Str};
 use self::group::{Group, GroupState};
 use self::reason::Reason;
 use crate::message::{GroupReply, join_error, sync_error};
-use crate::turn::{GROUP_WORK, Machine, has_room};
+use crate::turn::{GROUP_WORK, Machine, SLICE, has_room};
 
 /// The name of the group type.
 pub(crate) const CLASSIC: &str = "classic";
@@ -172,6 +172,18 @@ impl ClassicGroups {
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         self.timers.next_at()
+    }
+
+    /// The largest group among those of the next slice of timers.
+    pub(crate) fn timer_size(&self, now: Instant) -> usize {
+        let due = self.timers.due(now).take(SLICE.default_count() / GROUP_WORK);
+        let groups = due.filter_map(|timer| match timer {
+            Timer::Session { group, .. }
+            | Timer::InitialDelay { group, .. }
+            | Timer::JoinTimeout { group }
+            | Timer::SyncTimeout { group, .. } => self.get(group),
+        });
+        groups.map(Group::elements).max().unwrap_or(0)
     }
 
     pub(crate) fn on_timer(&mut self, turn: &mut Turn<'_, impl Machine>) {

@@ -84,6 +84,10 @@ impl GroupManager {
         &self.shares
     }
 
+    pub(crate) fn streams(&self) -> &StreamsGroups {
+        &self.streams
+    }
+
     /// The types with server-side assignment.
     pub(crate) fn typed(&self) -> [&dyn AnyGroups; TYPES.len()] {
         [&self.consumers, &self.shares, &self.streams]
@@ -101,6 +105,17 @@ impl GroupManager {
     /// When the last member left, if the group is empty and not a classic one.
     pub(crate) fn empty_since_ms(&self, id: &str) -> Option<i64> {
         self.typed().into_iter().find_map(|groups| groups.empty_since_ms(id))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        let typed = self.consumers.latest().len() + self.shares.latest().len();
+        self.classic.latest().len() + typed + self.streams.latest().len()
+    }
+
+    /// The members, topics and partitions that a change of the whole group visits.
+    pub(crate) fn group_size(&self, id: &str) -> usize {
+        let classic = self.classic.get(id).map(Group::elements);
+        classic.or_else(|| Some(self.find(id)?.elements())).unwrap_or(0)
     }
 
     pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
@@ -180,6 +195,15 @@ impl GroupManager {
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let typed = Instant::earliest(self.typed().map(|it| it.next_timer()));
         Instant::earliest([typed, self.classic.next_timer(), self.share_jobs.next_timer()])
+    }
+
+    /// The largest step of the timers that are due.
+    pub(crate) fn timer_size(&self, now: Instant) -> usize {
+        let expirations = EXPIRATIONS_MAX.default_count();
+        (self.classic.timer_size(now))
+            .max(self.consumers.timer_size(now, expirations))
+            .max(self.shares.timer_size(now, expirations))
+            .max(self.streams.timer_size(now, expirations))
     }
 
     pub(crate) fn run_classic_timers(&mut self, turn: &mut Turn<'_, impl Machine>) {

@@ -26,6 +26,7 @@ pub(crate) trait AnyGroup {
     fn has_offsets(&self) -> bool;
     fn state(&self) -> &'static str;
     fn size(&self) -> usize;
+    fn elements(&self) -> usize;
     fn consumes(&self, topic: &str) -> bool;
     fn topics_version(&self) -> u64;
     fn member_epoch(&self, member: &str) -> Result<MemberEpoch, ErrorCode>;
@@ -83,6 +84,10 @@ impl<K: GroupType> AnyGroup for Group<K> {
 
     fn size(&self) -> usize {
         self.members().len()
+    }
+
+    fn elements(&self) -> usize {
+        Self::elements(self)
     }
 
     fn consumes(&self, topic: &str) -> bool {

@@ -63,6 +63,11 @@ pub(crate) trait GroupType: Clone + Debug + Default + 'static {
     /// The input of the metadata hash.
     fn topics(&self) -> &Topics;
 
+    /// The partitions for which the group has state, even without members.
+    fn stored_partitions(&self) -> usize {
+        0
+    }
+
     /// Whether the group's offsets of `topic` are in use.
     fn consumes(&self, topic: &str) -> bool {
         self.topics().contains(topic)
@@ -155,6 +160,12 @@ impl<K: GroupType> Group<K> {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.members().is_empty()
+    }
+
+    /// The members, topics and partitions that a change of the whole group visits.
+    pub(crate) fn elements(&self) -> usize {
+        let units = self.roster.target_units().max(self.own.stored_partitions());
+        self.members().len() + self.own.topics().names().len() + units
     }
 
     pub(crate) fn is_stable(&self) -> bool {

@@ -8,6 +8,7 @@ use base::{Duration, Instant, Now, SortedMap, SortedSet, millis};
 use coordinator::{KeyValue, Position, StateMachine, Turn};
 use metadata::{Image, TopicChange};
 use protocol::{EncodeError, ErrorCode, GroupRecord, Str};
+use smart_default::SmartDefault;
 
 use super::assignment::{Assignment, JOIN_EPOCH, MemberState};
 use super::config::MembershipConfig;
@@ -107,20 +108,16 @@ pub(crate) struct Context<'a> {
 }
 
 /// The state of a group that has no record. It can be dropped at any time.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 struct Background<K: Managed> {
     /// The version of the group's topics for which the metadata hash is known to be current.
     hashed_version: Option<u64>,
     /// The group epoch that is being assigned.
     assignment: Option<(i32, Box<K::Computation>)>,
+    /// The work of that assignment so far, which grows with its result.
+    assignment_work: usize,
     retry_at: Option<Instant>,
     cache: K::Cache,
-}
-
-impl<K: Managed> Default for Background<K> {
-    fn default() -> Self {
-        Self { hashed_version: None, assignment: None, retry_at: None, cache: K::Cache::default() }
-    }
 }
 
 /// Methods that change a group only stage records, unless they take a [`Log`]. [`Self::write`] or
@@ -457,6 +454,7 @@ impl<K: Managed> Groups<K> {
         if !is_early && background.assignment.is_none() {
             let computation = K::begin_assignment(group, &background.cache, &self.config, cx);
             background.assignment = Some((group.epoch(), Box::new(computation)));
+            background.assignment_work = 0;
             self.run_slice(cx);
         }
     }
@@ -523,6 +521,29 @@ impl<K: Managed> Groups<K> {
         }
     }
 
+    /// What a heartbeat visits besides its request. `keeps` says whether the member stays and
+    /// keeps its subscription.
+    pub(crate) fn heartbeat_size(&self, id: &str, member: &str, epoch: i32, keeps: bool) -> usize {
+        let Some(group) = self.get(id) else { return 0 };
+        let settled = self.settled(id).filter(|_| keeps).and(group.members().get(member));
+        match settled.map(|it| &it.assignment) {
+            None => group.elements(),
+            Some(it) if it.epoch == epoch && it.is_reconciled(group.epoch()) => 0,
+            Some(it) => it.assigned.len() + it.revoking.len() + group.roster().target(member).len(),
+        }
+    }
+
+    /// The largest step of a slice that removes up to `expirations_max` members.
+    pub(crate) fn timer_size(&self, now: Instant, expirations_max: usize) -> usize {
+        if self.next_timer().is_none_or(|at| at > now) {
+            return 0;
+        }
+        let next = self.runnable.front();
+        let assigning = next.and_then(|id| self.background.get(id)).map(|it| it.assignment_work);
+        let ids = self.sessions.expired_groups(now).take(expirations_max).chain(next);
+        ids.filter_map(|id| Some(self.get(id)?.elements())).chain(assigning).max().unwrap_or(0)
+    }
+
     /// Whether timers and background work are due. If so, they then pause for other work.
     pub(crate) fn begin_slice(&mut self, now: Instant) -> bool {
         let is_due = self.next_timer().is_some_and(|at| at <= now);
@@ -557,6 +578,7 @@ impl<K: Managed> Groups<K> {
     fn run_slice(&mut self, cx: Context<'_>) {
         let Some(background) = self.background.get_mut(cx.id) else { return };
         if let Some((epoch, mut computation)) = background.assignment.take() {
+            background.assignment_work += cx.slice_work;
             match K::run_assignment(&mut computation, cx.slice_work) {
                 Some(targets) => self.set_targets(cx, epoch, targets),
                 None => background.assignment = Some((epoch, computation)),

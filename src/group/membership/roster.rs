@@ -29,14 +29,17 @@ pub(crate) struct Roster<D, P> {
     members: SortedMap<Str, Member<D, P>>,
     static_members: SortedMap<Str, Str>,
     targets: SortedMap<Str, Arc<[P]>>,
+    /// The sum of the lengths of `targets`.
+    target_units: usize,
     /// The number of owners, if it is indexed. It exceeds one part-way through a compacted log.
     owners: Option<base::Map<P, u32>>,
 }
 
 impl<D, P: Clone + Ord + Hash> Roster<D, P> {
     pub(crate) fn new(indexes_owners: bool) -> Self {
-        let (members, static_members, targets) = Default::default();
-        Self { members, static_members, targets, owners: indexes_owners.then(base::Map::default) }
+        let (members, static_members, targets, target_units) = Default::default();
+        let owners = indexes_owners.then(base::Map::default);
+        Self { members, static_members, targets, target_units, owners }
     }
 
     pub(crate) fn members(&self) -> &SortedMap<Str, Member<D, P>> {
@@ -69,6 +72,10 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
 
     pub(crate) fn targets(&self) -> &SortedMap<Str, Arc<[P]>> {
         &self.targets
+    }
+
+    pub(crate) fn target_units(&self) -> usize {
+        self.target_units
     }
 
     pub(crate) fn target(&self, id: &str) -> &[P] {
@@ -106,10 +113,12 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
     }
 
     pub(crate) fn set_target(&mut self, id: &Str, target: Option<Arc<[P]>>) {
-        match target {
+        self.target_units += target.as_ref().map_or(0, |it| it.len());
+        let previous = match target {
             Some(target) => self.targets.insert(id.clone(), target),
             None => self.targets.remove(id),
         };
+        self.target_units -= previous.map_or(0, |it| it.len());
     }
 
     pub(crate) fn set_assignment(&mut self, id: &str, assignment: Arc<Assignment<P>>) {

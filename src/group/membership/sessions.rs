@@ -78,6 +78,12 @@ impl Sessions {
         self.timers.next_at()
     }
 
+    /// The groups of the members that have missed a deadline, in the order of their removal.
+    pub(crate) fn expired_groups(&self, now: Instant) -> impl Iterator<Item = &Str> {
+        let expired = self.timers.due(now).filter(move |key| self.members[*key].first() <= now);
+        expired.map(|(group, _)| group)
+    }
+
     /// Removes the next member that has missed a deadline. Returns it with the reason.
     pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Key, &'static str)> {
         while let Some(key) = self.timers.expired(now) {

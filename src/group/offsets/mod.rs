@@ -94,6 +94,16 @@ impl OffsetManager {
         self.running.is_some() || !self.backlog.is_empty()
     }
 
+    /// The requests that later slices answer.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &GroupRequest> {
+        let fetches = self.backlog.jobs.iter().filter_map(|(_, job)| match job {
+            Job::Fetch(envelope, _) => Some(&envelope.request),
+            _ => None,
+        });
+        let fetches = fetches.take(OFFSETS_PER_SLICE.default_count());
+        fetches.chain(self.running.as_ref().map(|it| &it.envelope.request))
+    }
+
     /// Handles a request that reads, writes or deletes offsets, or its first slice.
     pub(crate) fn handle(
         &mut self,

@@ -29,6 +29,7 @@ pub(crate) struct Details {
 pub(crate) struct Share {
     partitions: Arc<StatePartitions>,
     partitions_version: u64,
+    partition_count: usize,
     subscriptions: Counts<TopicNames>,
     topics: Topics,
 }
@@ -61,6 +62,9 @@ impl GroupType for Share {
     fn apply(&mut self, change: &Self::Change) {
         self.partitions = change.clone().unwrap_or_default();
         self.partitions_version += 1;
+        let StatePartitions { initializing, initialized, .. } = &*self.partitions;
+        let topics = initializing.values().chain(initialized.values());
+        self.partition_count = topics.map(|(_, indexes)| indexes.len()).sum();
     }
 
     fn is_tombstone(change: &Self::Change) -> bool {
@@ -84,6 +88,10 @@ impl GroupType for Share {
 
     fn topics(&self) -> &Topics {
         &self.topics
+    }
+
+    fn stored_partitions(&self) -> usize {
+        self.partition_count
     }
 
     fn state(group: &ShareGroup) -> &'static str {

@@ -8,7 +8,7 @@ use super::task::by_role;
 
 /// Changes with the result of [`partitions_by_endpoint`]. Members only send it back, so it can be a
 /// hash, which every coordinator derives alike from the records. A new member sends -1.
-pub(super) fn endpoint_epoch(group: &StreamsGroup) -> i32 {
+pub(crate) fn endpoint_epoch(group: &StreamsGroup) -> i32 {
     match group.own().endpoints_hash() {
         0 => 0,
         hash => ((hash ^ group.metadata_hash().unwrap_or(0).cast_unsigned()) >> 33) as i32,

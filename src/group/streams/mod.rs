@@ -7,7 +7,7 @@
 pub(crate) mod assignor;
 pub(crate) mod config;
 pub(crate) mod describe;
-mod endpoints;
+pub(crate) mod endpoints;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
 pub(crate) mod layout;

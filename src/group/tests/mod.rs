@@ -2,6 +2,7 @@
 
 mod consumer;
 mod large_commits;
+mod large_steps;
 mod properties;
 mod repetitions;
 mod report;

@@ -38,6 +38,8 @@ pub(crate) struct World {
     pub(crate) is_replication_paused: bool,
     /// The error with which appends fail.
     pub(crate) append_error: Option<ErrorCode>,
+    /// How often the coordinator has needed a helper thread.
+    pub(crate) large_steps: usize,
     tickets: u64,
 }
 
@@ -69,6 +71,7 @@ impl World {
             actions: VecDeque::new(),
             is_replication_paused: false,
             append_error: None,
+            large_steps: 0,
             tickets: 0,
         };
         world.coordinator.finish_loading(world.now());
@@ -124,6 +127,10 @@ impl World {
                 Ok(())
             });
             match self.append_error {
+                _ if batches.is_empty() && self.coordinator.has_large_steps() => {
+                    self.large_steps += 1;
+                    self.coordinator.run_large_steps(self.now());
+                }
                 _ if batches.is_empty() => break,
                 Some(error) => self.coordinator.on_appended(self.now(), Err(error.0)),
                 None => batches.iter().for_each(|batch| self.append(batch)),

@@ -48,6 +48,19 @@ fn a_higher_level_compresses_fewer_bytes_in_a_slice() {
 }
 
 #[test]
+fn creating_a_large_encoder_takes_a_slice_of_its_own() {
+    let (batch, idle) = (text(20_000), &mut IdleCodecs::default());
+    let pauses = [(); 2].map(|()| {
+        let mut rebuild =
+            Rebuild::new(&batch, Compression::Zstd { level: 19 }, usize::MAX, idle).unwrap();
+        let pauses = (0..10).take_while(|_| !rebuild.advance(SLICE).unwrap()).count();
+        rebuild.finish(idle).unwrap();
+        pauses
+    });
+    assert_eq!(pauses, [3, 2], "the second time, the encoder is reused");
+}
+
+#[test]
 fn the_lowest_gzip_level_is_nearly_as_compact_as_the_default() {
     let size = |level| {
         crate::rebuild(&text(150_000), Compression::Gzip { level }, usize::MAX).unwrap().size()

@@ -78,7 +78,7 @@ fn writes_continue_after_a_disconnect_and_all_memory_returns() {
 }
 
 #[test]
-fn only_the_coordinator_works_on_a_large_offset_fetch_on_the_shard() {
+fn no_step_of_a_large_offset_fetch_runs_on_the_shard() {
     let mut world = world();
     let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
     let topic = fetch.topics.insert(Vec::new()).push_mut(Default::default());
@@ -86,7 +86,7 @@ fn only_the_coordinator_works_on_a_large_offset_fetch_on_the_shard() {
     (topic.name, topic.partition_indexes) = ("t".into(), repeated.collect());
     let response = world.round_trip(7, &fetch);
     assert!(response.topics[0].partitions.iter().map(|it| it.partition_index).eq(0..ELEMENTS));
-    assert_eq!(computations(&mut world), 4, "decoding, sorting, building and encoding");
+    assert_eq!(computations(&mut world), 5, "decoding, sorting, reading, building and encoding");
 }
 
 #[test]

@@ -468,3 +468,35 @@ fn a_member_that_unsubscribes_during_a_revocation_loses_the_topic_at_once() {
         assert_eq!((response.member_epoch, assigned(&response)), (2, Some(vec![])));
     }
 }
+
+#[test]
+fn only_the_changes_of_a_large_group_need_a_helper_thread() {
+    let mut world = configured(|_| {});
+    let steps = |world: &mut World| std::mem::take(&mut world.large_steps);
+    add_topic(&mut world, "wide", 1, 10_000);
+    let join =
+        Request { subscribed_topic_names: Some(vec!["wide".into()]), ..request("a", 0, &[]) };
+    let mut member_epoch = send(&mut world, join).member_epoch;
+    assert_eq!(steps(&mut world), 2, "the join and its commit");
+    world.advance_ms(100);
+    assert!(steps(&mut world) >= 2, "the end of the assignment and its commit");
+    let plain = |member_epoch| Request {
+        subscribed_topic_names: None,
+        topic_partitions: None,
+        ..request("a", member_epoch, &[])
+    };
+    let response = send(&mut world, plain(member_epoch));
+    assert_eq!((assigned(&response).unwrap().len(), steps(&mut world)), (10_000, 2));
+    member_epoch = response.member_epoch;
+
+    send(&mut world, plain(member_epoch));
+    world.round_trip(9, commit("g", "a", member_epoch, &[("wide", 0, 5)]));
+    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 5, NONE)]);
+    send(&mut world, Request { group_id: "small".into(), ..request("b", 0, &[]) });
+    world.advance_ms(40_000);
+    assert_eq!(steps(&mut world), 0);
+
+    world.advance_ms(10_000);
+    assert!(steps(&mut world) > 0, "the end of the session");
+    assert_eq!(members(&mut world), [""; 0]);
+}
