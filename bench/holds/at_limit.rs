@@ -111,6 +111,8 @@ fn many_partitions(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Resul
         producer_id = it;
         topics[it in [topic]] { name = it.clone(); partition_indexes = all().collect(); }
     } });
+    sweep.call(7, &repeated_queries(topic, partitions))?;
+    sweep.report("ListOffsets v7 for existing partitions")?;
     let mut describe = DescribeLogDirsRequest::default();
     let entry = describe.topics.insert(Vec::new()).push_mut(Default::default());
     (entry.topic, entry.partitions) = (topic.clone(), all().collect());
@@ -119,6 +121,16 @@ fn many_partitions(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Resul
         name = it.clone(); partition_indexes = all().map(|it| it % partitions).collect();
     } });
     Ok(())
+}
+
+/// Unlike an unknown partition, each of these goes to its owner.
+fn repeated_queries(topic: &Str, partitions: i32) -> ListOffsetsRequest {
+    let mut request = ListOffsetsRequest::default();
+    set!(request, replica_id = -1; topics[it in [topic]] {
+        name = it.clone();
+        partitions[it in 0..ELEMENTS as i32] { partition_index = it % partitions; timestamp = -1; }
+    });
+    request
 }
 
 fn many_offsets(sweep: &mut Sweep<'_>, topic: &Str, partitions: i32) -> Result<(), String> {

@@ -75,8 +75,7 @@ fn delete(exchange: &mut Exchange<'_>, topics: Vec<Checked>) {
             let index = PartitionIndex(partition.partition_index);
             let route = verdict.and_then(|()| locate(topic, index));
             let before = Offset(partition.offset);
-            let part = route.map(|(key, owner)| (owner, (key, DeleteRecords { before })));
-            (partition.partition_index, part.map_err(Err))
+            (partition.partition_index, route.map(|at| (at, DeleteRecords { before })))
         },
         |exchange, outcomes| {
             outcomes.respond::<DeleteRecordsRequest>(exchange, |outcomes| {

@@ -60,8 +60,7 @@ fn describe(exchange: &mut Exchange<'_>, topics: Vec<TopicRequest>) {
             let route = error
                 .as_ref()
                 .map_or_else(|| locate(name, PartitionIndex(index)), |(code, _)| Err(*code));
-            let part = route.map(|(key, owner)| (owner, (key, DescribeProducers)));
-            (index, part.map_err(Err))
+            (index, route.map(|at| (at, DescribeProducers)))
         },
         |exchange, outcomes| {
             outcomes.respond::<DescribeProducersRequest>(exchange, |outcomes| {

@@ -59,13 +59,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             };
             let index = PartitionIndex(partition.partition_index);
             let route = known.and_then(|()| locate(topic, index));
-            let part = route.map(|(key, owner)| {
-                let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
-                let timestamp = partition.timestamp;
-                let part = ListOffset { leader_epoch, timestamp, read_committed, is_follower };
-                (owner, (key, part))
-            });
-            (partition.partition_index, part.map_err(Err))
+            let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
+            let timestamp = partition.timestamp;
+            let part = ListOffset { leader_epoch, timestamp, read_committed, is_follower };
+            (partition.partition_index, route.map(|at| (at, part)))
         },
         move |exchange, outcomes| {
             outcomes.respond::<ListOffsetsRequest>(exchange, move |outcomes| {

@@ -43,9 +43,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             };
             let current_epoch = LeaderEpoch(requested.current_leader_epoch);
             let epoch = LeaderEpoch(requested.leader_epoch);
-            let part =
-                route.map(|(key, owner)| (owner, (key, FindEpochEnd { current_epoch, epoch })));
-            (requested.partition, part.map_err(Err))
+            (requested.partition, route.map(|at| (at, FindEpochEnd { current_epoch, epoch })))
         },
         |exchange, outcomes| {
             outcomes.respond::<OffsetForLeaderEpochRequest>(exchange, |outcomes| {

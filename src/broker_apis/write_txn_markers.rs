@@ -38,8 +38,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         |locate, (marker, topic), &index| {
             let route = locate(topic, PartitionIndex(index));
             // Kafka's code for any partition without a local replica.
-            let route = route.map_err(|_| Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-            (index, route.map(|(key, owner)| (owner, (key, *marker))))
+            let route = route.map_err(|_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            (index, route.map(|at| (at, *marker)))
         },
         |exchange, outcomes| {
             outcomes.respond::<WriteTxnMarkersRequest>(exchange, |outcomes| {

@@ -89,7 +89,6 @@ typed! {
     Box<(ShareMember, ShareAction)> => ShareReply, SharePartitions;
     Arc<[ReplicaMove]> => Vec<(usize, ErrorCode)>, MoveReplicas;
     Box<QuorumRequest> => Box<QuorumReply>, Quorum;
-    Operations => Vec<Result<OperationOutput, ErrorCode>>, Partitions;
     Vec<RemotePartition> => Vec<Result<Offset, ErrorCode>>, EndOffsets;
     Vec<CoordinatorRequest<GroupEnvelope>> => Vec<GroupReply>, Group;
     TxnRequests => Vec<TxnReply>, Transaction;
@@ -182,7 +181,6 @@ typed! {
         (it => ShareRequest::Partitions(it.0), ShareGroupReply::Partitions(it) => it);
 }
 
-type Operations = Vec<(PartitionKey, Operation)>;
 type TxnRequests = Vec<CoordinatorRequest<TxnRequest>>;
 
 impl<O: TypedRequest<Operation>> TypedRequest for Vec<(PartitionKey, O)> {
@@ -193,7 +191,21 @@ impl<O: TypedRequest<Operation>> TypedRequest for Vec<(PartitionKey, O)> {
     }
 
     fn unpack(reply: Reply) -> Self::Reply {
-        Operations::unpack(reply).into_iter().map(|result| result.map(O::unpack)).collect()
+        let Reply::Partitions(results) = reply else { base::unexpected(&reply) };
+        results.into_iter().map(|result| result.map(O::unpack)).collect()
+    }
+}
+
+/// For a sender that converts the operations and their outputs itself.
+impl TypedRequest<Operation> for Operation {
+    type Reply = OperationOutput;
+
+    fn pack(self) -> Operation {
+        self
+    }
+
+    fn unpack(output: OperationOutput) -> OperationOutput {
+        output
     }
 }
 

@@ -28,11 +28,7 @@ pub(super) fn handle(exchange: &mut Exchange<'_>, request: DescribeProducersRequ
         exchange,
         topics,
         |locate, (name, check), &index| {
-            let part = check.and_then(|check| {
-                let (key, owner) = locate(name, PartitionIndex(index))?;
-                Ok((owner, (key, check)))
-            });
-            (index, part.map_err(Err))
+            (index, check.and_then(|check| Ok((locate(name, PartitionIndex(index))?, check))))
         },
         |exchange, outcomes| {
             outcomes.respond::<DescribeProducersRequest>(exchange, |outcomes| {

@@ -458,7 +458,9 @@ impl ReplicaManager {
         operations: Vec<(PartitionKey, Operation)>,
     ) {
         let waiting = operations.iter().filter(|(key, it)| must_wait(self.logs(), *key, it));
-        if let Some(on) = self.await_logs(Vec::from_iter(waiting.map(|(key, _)| *key))) {
+        if self.logs().is_any_loading()
+            && let Some(on) = self.await_logs(Vec::from_iter(waiting.map(|(key, _)| *key)))
+        {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
         }
         let slice = self.operations.add(cx, from, operations);

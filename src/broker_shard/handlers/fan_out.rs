@@ -5,7 +5,7 @@ use base::{Duration, PartitionIndex, ShardId};
 use network::ErrorCodes;
 use protocol::ErrorCode;
 use shard_messages::typed::TypedRequest;
-use shard_messages::{CoordinatorRequest, Operation, PartitionKey};
+use shard_messages::{CoordinatorRequest, Operation, OperationOutput, PartitionKey};
 
 use crate::handlers::exchange::offload::{compute, offload};
 use crate::handlers::exchange::{Continuation, Exchange};
@@ -88,17 +88,20 @@ pub fn send_one<P: Part>(
     }
 }
 
-/// Finds the key and the owning shard of a local replica.
-pub type Locate<'a> =
-    &'a dyn Fn(&str, PartitionIndex) -> Result<(PartitionKey, ShardId), ErrorCode>;
+/// The key and the owning shard of a local replica.
+pub type Location = (PartitionKey, ShardId);
+/// Finds it by the topic's name.
+pub type Locate<'a> = &'a dyn Fn(&str, PartitionIndex) -> Result<Location, ErrorCode>;
 
 /// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
-/// index and route. It runs on another thread if they are many.
-pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, P: Part<Outcome: Send> + Send>(
+/// index, its location and its operation. It runs on another thread if they are many.
+pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, O: TypedRequest<Operation>>(
     exchange: &mut Exchange<'_>,
     topics: impl IntoIterator<Item = (N, Vec<Q>)>,
-    route_partition: impl Fn(Locate<'_>, &N, &Q) -> (i32, Route<P>) + Send + 'static,
-    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, Q, P::Outcome>) + 'static,
+    route_partition: impl Fn(Locate<'_>, &N, &Q) -> (i32, Result<(Location, O), ErrorCode>)
+    + Send
+    + 'static,
+    finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, Q, O::Reply>) + 'static,
 ) {
     let topics = Vec::from_iter(topics);
     let count = topics.iter().map(|(_, partitions)| partitions.len()).sum();
@@ -108,16 +111,20 @@ pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, P: Part<Outcome: Sen
         for (topic, partitions) in topics {
             for partition in partitions {
                 let (index, route) = route_partition(locate, topic, partition);
-                routed.add(index, route, Vec::new);
+                let route = route.map(|((key, owner), it)| (owner, (key, it.pack())));
+                routed.add(index, route.map_err(Err), Vec::new);
             }
         }
         routed
     };
+    let send_all = |exchange: &mut Exchange<'_>, routed, topics| {
+        send::<_, (PartitionKey, Operation), _>(exchange, routed, |exchange, outcomes| {
+            finish(exchange, TopicOutcomes { topics, outcomes, unpack: O::unpack });
+        });
+    };
     if count <= exchange.caches.inline_elements_max {
         let routed = route_all(&|topic, index| exchange.locate(topic, index), &topics);
-        return send(exchange, routed, |it, outcomes| {
-            finish(it, TopicOutcomes { topics, outcomes })
-        });
+        return send_all(exchange, routed, topics);
     }
     let view = exchange.cx.view.expect("there is an image before there are connections").clone();
     let (node, timer) = (exchange.cx.setup.node, exchange.timer());
@@ -135,7 +142,7 @@ pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, P: Part<Outcome: Sen
         }
         // It may have expired unnoticed during the computation.
         timer.into_iter().for_each(|at| exchange.set_timer(at));
-        send(exchange, routed, |it, outcomes| finish(it, TopicOutcomes { topics, outcomes }));
+        send_all(exchange, routed, topics);
     });
 }
 
@@ -144,10 +151,11 @@ pub struct TopicOutcomes<N, Q, T> {
     /// The request, which is freed where the response is built.
     topics: Vec<(N, Vec<Q>)>,
     /// The partitions of all topics, by index.
-    outcomes: Outcomes<i32, T>,
+    outcomes: Outcomes<i32, Result<OperationOutput, ErrorCode>>,
+    unpack: fn(OperationOutput) -> T,
 }
 
-impl<N: Send + 'static, Q: Send + 'static, T: Send + 'static> TopicOutcomes<N, Q, T> {
+impl<N: Send + 'static, Q: Send + 'static, T: 'static> TopicOutcomes<N, Q, T> {
     /// Responds with what `build` makes of them, on another thread if they are many.
     pub fn respond<R: ErrorCodes>(
         self,
@@ -161,12 +169,12 @@ impl<N: Send + 'static, Q: Send + 'static, T: Send + 'static> TopicOutcomes<N, Q
     /// Builds the topics of the response.
     pub fn into_topics<R, Topic>(
         mut self,
-        mut row: impl FnMut(i32, T) -> R,
+        mut row: impl FnMut(i32, Result<T, ErrorCode>) -> R,
         topic: impl Fn(N, Vec<R>) -> Topic,
     ) -> Vec<Topic> {
         let topics = self.topics.into_iter().map(|(name, partitions)| {
             let outcomes = self.outcomes.by_ref().take(partitions.len());
-            topic(name, outcomes.map(|(index, outcome)| row(index, outcome)).collect())
+            topic(name, outcomes.map(|(index, it)| row(index, it.map(self.unpack))).collect())
         });
         topics.collect()
     }
@@ -256,8 +264,8 @@ mod tests {
         (key, DeleteRecords { before: Offset(offset) })
     }
 
-    fn deleted(part: &DeletePartition) -> Result<Offset, ErrorCode> {
-        Ok(part.1.before)
+    fn deleted(part: &DeletePartition) -> Result<OperationOutput, ErrorCode> {
+        Ok(OperationOutput::DeleteRecords(part.1.before))
     }
 
     #[test]
@@ -274,7 +282,8 @@ mod tests {
         }
         assert!(routed.is_complete());
         let topics = vec![("a", vec![(); 2]), ("b", vec![]), ("c", vec![(); 2])];
-        let outcomes = TopicOutcomes { topics, outcomes: routed.into_outcomes() };
+        let unpack = <DeleteRecords as TypedRequest<Operation>>::unpack;
+        let outcomes = TopicOutcomes { topics, outcomes: routed.into_outcomes(), unpack };
         let rows = outcomes.into_topics(
             |index, deleted| (index, deleted.map_or(-1, |offset| offset.0)),
             |name, rows| (name, rows),
