@@ -29,7 +29,7 @@ pub use state_machine::{
 };
 pub use uncommitted::Uncommitted;
 pub use writer::{
-    Append, BatchTooLarge, KeyValue, LargeWrite, RecordSlices, TransactionalProducer, WriteConfig,
+    Append, BatchTooLarge, KeyValue, RecordSlices, TransactionalProducer, WriteConfig,
 };
 
 #[cfg(test)]

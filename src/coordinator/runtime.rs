@@ -66,6 +66,8 @@ struct LargeSteps<M: StateMachine> {
     are_due: bool,
     reads: Vec<(Token, M::Request)>,
     events: Vec<M::Event>,
+    /// These are in the log already, so every other step waits behind them.
+    markers: Vec<Marker>,
     /// The end of their last write. Its commit takes as long, because it updates a second copy.
     written: Position,
 }
@@ -96,6 +98,7 @@ impl<M: StateMachine> Coordinator<M> {
                 are_due: false,
                 reads: Vec::new(),
                 events: Vec::new(),
+                markers: Vec::new(),
                 written: Position::default(),
             },
         }
@@ -210,6 +213,10 @@ impl<M: StateMachine> Coordinator<M> {
             return self.unload(now);
         }
         self.writer.record_external(marker.offset);
+        if self.is_large(Step::Marker(marker)) {
+            (self.large.are_due, self.large.written) = (true, self.writer.written());
+            return self.large.markers.push(marker);
+        }
         self.run(now, |machine, turn| machine.on_marker(turn, marker));
         self.commit(now);
     }
@@ -269,6 +276,9 @@ impl<M: StateMachine> Coordinator<M> {
     /// Runs everything that is ready, whatever its size. This can take tens of milliseconds.
     pub fn run_large_steps(&mut self, now: Now) {
         self.large.are_due = false;
+        for marker in std::mem::take(&mut self.large.markers) {
+            self.run(now, |machine, turn| machine.on_marker(turn, marker));
+        }
         self.advance_commit(now);
         let before = self.writer.written();
         for (ticket, request) in std::mem::take(&mut self.large.reads) {
@@ -372,7 +382,8 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     fn is_large(&self, step: Step<'_, M>) -> bool {
-        self.machine.step_size(step, &self.metadata) > INLINE_STEP_MAX.count(self.writer.tuning())
+        let size_max = INLINE_STEP_MAX.count(self.writer.tuning());
+        !self.large.markers.is_empty() || self.machine.step_size(step, &self.metadata) > size_max
     }
 
     fn handle_queued(&mut self, now: Now) {

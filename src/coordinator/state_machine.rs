@@ -7,16 +7,10 @@ use records::code::{MESSAGE_TOO_LARGE, UNKNOWN_SERVER_ERROR};
 
 use crate::outbox::Outbox;
 use crate::position::Position;
-use crate::writer::{
-    BatchTooLarge, KeyValue, LargeWrite, RecordSlices, TransactionalProducer, Writer,
-};
+use crate::writer::{BatchTooLarge, KeyValue, RecordSlices, TransactionalProducer, Writer};
 
 /// The work of writing or replaying one record. A unit of work is about one map lookup.
 pub const RECORD_WORK: usize = 16;
-/// The [codec work](records::Rebuild::advance) in one slice of a [`LargeWrite`]: 0.5 ms.
-const COMPRESSION_SLICE: Tunable = Tunable::new("large write", 1_000, 500_000);
-/// A unit of a callback's work takes about as long as this much codec work.
-const CODEC_WORK_PER_UNIT: usize = 128;
 
 /// The state of one partition of an internal topic (Kafka's `CoordinatorShard`).
 ///
@@ -107,6 +101,8 @@ pub enum Step<'a, M: StateMachine> {
     Request(#[debug(skip)] &'a M::Request),
     /// Of [`StateMachine::on_event`].
     Event(#[debug(skip)] &'a M::Event),
+    /// Of [`StateMachine::on_marker`].
+    Marker(Marker),
     /// Of [`StateMachine::on_timer`].
     Timer(Instant),
 }
@@ -231,38 +227,8 @@ impl<M: StateMachine> Turn<'_, M> {
         producer: Option<TransactionalProducer>,
         records: impl ExactSizeIterator<Item = RecordSlices<'r>> + Clone,
     ) -> Result<(), BatchTooLarge> {
-        let mut large = self.start_write(producer, records)?;
-        while let Some(write) = large {
-            large = self.continue_write(write)?;
-        }
-        Ok(())
-    }
-
-    /// [`Self::write_slices`] for a caller that can wait. A write that must be compressed first
-    /// is returned, for [`Self::continue_write`] in later callbacks.
-    ///
-    /// # Errors
-    /// If the records exceed the batch size limit. Nothing is written.
-    pub fn start_write<'r>(
-        &mut self,
-        producer: Option<TransactionalProducer>,
-        records: impl ExactSizeIterator<Item = RecordSlices<'r>> + Clone,
-    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
         self.charge(records.len() * RECORD_WORK);
         self.writer.write(self.now, producer, records)
-    }
-
-    /// Compresses one slice, and returns the write unless it has now taken effect.
-    ///
-    /// # Errors
-    /// As [`Self::start_write`].
-    pub fn continue_write(
-        &mut self,
-        write: LargeWrite,
-    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
-        let budget = self.size(COMPRESSION_SLICE);
-        self.charge(budget / CODEC_WORK_PER_UNIT);
-        self.writer.continue_write(write, budget)
     }
 
     /// The size of the largest batch that the partition accepts.

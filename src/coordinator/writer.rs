@@ -81,14 +81,6 @@ pub struct TransactionalProducer {
     pub guard: Option<u64>,
 }
 
-/// A write that fits into a batch only if it compresses well enough. It has no effect until then.
-#[derive(Debug)]
-pub struct LargeWrite {
-    rebuild: Box<Rebuild>,
-    producer: Option<TransactionalProducer>,
-    charge: u64,
-}
-
 /// A batch for the host to append.
 #[derive(Clone, Debug)]
 pub struct Append {
@@ -210,15 +202,15 @@ impl Writer {
         self.sealed.iter().filter_map(|sealed| sealed.append.producer).any(|it| it.id == id)
     }
 
-    /// Writes the records, unless they fit into a batch only when they are compressed.
+    /// Records that fit into a batch only when they are compressed are compressed at once.
     pub(crate) fn write<'a>(
         &mut self,
         now: Now,
         producer: Option<TransactionalProducer>,
         records: impl ExactSizeIterator<Item = RecordSlices<'a>> + Clone,
-    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
+    ) -> Result<(), BatchTooLarge> {
         if records.len() == 0 {
-            return Ok(None);
+            return Ok(());
         }
         let new_records = || {
             records.clone().map(|(key, value)| NewRecord {
@@ -238,7 +230,7 @@ impl Writer {
         {
             new_records().for_each(|record| open.append(&record));
             self.written = end;
-            return Ok(None);
+            return Ok(());
         }
         let mut builder =
             BatchBuilder::in_buffer(Offset(0), Compression::None, self.buffers.take());
@@ -252,38 +244,22 @@ impl Writer {
         builder.reserve(plain_bytes);
         new_records().for_each(|record| builder.append(&record));
         if plain_bytes > limit {
-            let (batch, idle) = (read(&self.build(builder)), &mut IdleCodecs::default());
-            let rebuild = Rebuild::new(&batch, self.config.compression, limit, idle);
-            let rebuild = Box::new(rebuild.map_err(|_| BatchTooLarge)?);
-            return Ok(Some(LargeWrite { rebuild, producer, charge: charge as u64 }));
-        }
-        self.seal();
-        if producer.is_none() {
+            let plain = read(&self.build(builder));
+            let batch = records::rebuild(&plain, self.config.compression, limit);
+            let batch = batch.map_err(|_| BatchTooLarge)?.bytes().clone();
+            self.seal();
+            let (append, lacks_codec) = (Append { batch, producer }, false);
+            self.sealed.push_back(Sealed { start, end, append, lacks_codec, followed_by: None });
+        } else if producer.is_none() {
+            self.seal();
             self.open = Some((start, builder));
         } else {
+            self.seal();
             let sealed = self.sealed_batch((start, end), builder, producer);
             self.sealed.push_back(sealed);
         }
         self.written = end;
-        Ok(None)
-    }
-
-    /// Compresses for about `budget` of work. Returns the write unless that has completed it.
-    pub(crate) fn continue_write(
-        &mut self,
-        mut write: LargeWrite,
-        budget: usize,
-    ) -> Result<Option<LargeWrite>, BatchTooLarge> {
-        if !write.rebuild.advance(budget).map_err(|_| BatchTooLarge)? {
-            return Ok(Some(write));
-        }
-        let batch = write.rebuild.finish(&mut IdleCodecs::default()).map_err(|_| BatchTooLarge)?;
-        self.seal();
-        let (start, end) = (self.written, Position(self.written.0 + write.charge));
-        let append = Append { batch: batch.bytes().clone(), producer: write.producer };
-        self.sealed.push_back(Sealed { start, end, append, lacks_codec: false, followed_by: None });
-        self.written = end;
-        Ok(None)
+        Ok(())
     }
 
     /// Counts records that are already in the log, up to offset `last`, as the newest write.

@@ -14,7 +14,7 @@ use crate::manager::GroupManager;
 use crate::message::{
     GroupEnvelope, GroupReply, GroupRequest, StateRequests, StateResponses, heartbeat,
 };
-use crate::offsets::OffsetManager;
+use crate::offsets::{CommitOptions, OffsetManager};
 use crate::record::STRING_BYTES_MAX;
 use crate::step_size;
 use crate::turn::Machine;
@@ -87,7 +87,7 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn on_marker(&mut self, turn: &mut Turn<'_, Self>, marker: Marker) {
-        self.offsets.on_marker(turn, &self.groups, marker);
+        self.offsets.on_marker(turn, marker);
     }
 
     fn on_event(&mut self, turn: &mut Turn<'_, Self>, event: StateResponses) {
@@ -122,7 +122,8 @@ impl StateMachine for GroupCoordinator {
         match step {
             Step::Request(it) => step_size::of_request(groups, offsets, image, &it.request),
             Step::Event(it) => groups.group_size(&it.group),
-            Step::Timer(now) => groups.timer_size(now).max(step_size::of_slice(offsets)),
+            Step::Marker(it) => step_size::of_marker(offsets, it.producer_id),
+            Step::Timer(now) => groups.timer_size(now),
         }
     }
 
@@ -144,12 +145,22 @@ impl StateMachine for GroupCoordinator {
                 Ok(response) => GroupReply::Leave(response),
                 Err(error) => envelope.error_reply(error),
             },
-            GroupRequest::Commit(_)
-            | GroupRequest::TxnCommit(..)
-            | GroupRequest::Fetch { .. }
-            | GroupRequest::Delete(_)
-            | GroupRequest::DeleteOffsets(_) => {
-                return self.offsets.handle(turn, groups, envelope, ticket);
+            GroupRequest::Commit(_) | GroupRequest::TxnCommit(..) => {
+                let (commit, options) = match envelope.request {
+                    GroupRequest::TxnCommit(commit, transaction) => {
+                        (commit, CommitOptions::transactional(version, &transaction))
+                    }
+                    GroupRequest::Commit(commit) => (commit, CommitOptions::plain(version)),
+                    other => base::unexpected(&other),
+                };
+                let response = self.offsets.commit(turn, groups, commit, options);
+                return turn.respond(ticket, GroupReply::Commit(response));
+            }
+            GroupRequest::Fetch { group, require_stable } => {
+                self.offsets.fetch(image, groups, &envelope, group, *require_stable)
+            }
+            GroupRequest::Delete(_) | GroupRequest::DeleteOffsets(_) => {
+                return self.offsets.delete(turn, groups, envelope, ticket);
             }
             GroupRequest::List(request) => GroupReply::List(groups.list(request)),
             GroupRequest::Describe(request) => {

@@ -3,8 +3,9 @@
 //! An estimate that is too low holds the shard. One that is too high delays the coordinator's other
 //! groups by a trip to a helper thread, so ordinary commits and heartbeats must count as small.
 
+use base::ProducerId;
 use metadata::Image;
-use protocol::{Str, StreamsGroupHeartbeatRequest};
+use protocol::{OffsetCommitRequest, Str, StreamsGroupHeartbeatRequest};
 
 use crate::classic::group::protocol_elements;
 use crate::manager::GroupManager;
@@ -13,10 +14,11 @@ use crate::message::{GroupRequest, ShareRequest};
 use crate::offsets::OffsetManager;
 use crate::streams::endpoints::endpoint_epoch;
 
-/// A commit runs in slices, except for building its batch. That takes this many times less for an
-/// offset than other steps take for an element.
-const OFFSETS_PER_ELEMENT: usize = 8;
-/// Of a longer list, only this many names are looked up. Its length then decides.
+/// Validating, writing and storing an offset takes as long as this many elements of other steps.
+const ELEMENTS_PER_OFFSET: usize = 3;
+/// A commit that must be compressed to fit into a batch of the default size is then large.
+const RECORD_BYTES_PER_ELEMENT: usize = 64;
+/// Of a longer list, only this many entries are looked up.
 const LOOKUPS_MAX: usize = 4_096;
 
 pub(crate) fn of_request(
@@ -27,9 +29,11 @@ pub(crate) fn of_request(
 ) -> usize {
     match request {
         GroupRequest::Heartbeat(_) | GroupRequest::DeleteOffsets(_) => 0,
-        GroupRequest::Commit(_) | GroupRequest::TxnCommit(..) | GroupRequest::Fetch { .. } => {
-            of_offsets(offsets, request)
-        }
+        GroupRequest::Commit(it) | GroupRequest::TxnCommit(it, _) => of_commit(&it.request),
+        GroupRequest::Fetch { group, .. } => match &group.topics {
+            Some(topics) => topics.iter().map(|it| 1 + it.partition_indexes.len()).sum(),
+            None => offsets.store().of(&group.group_id).map_or(0, |it| it.len()),
+        },
         GroupRequest::Join(it) => {
             let own: usize = it.protocols.iter().map(|it| protocol_elements(&it.metadata)).sum();
             own + of_classic_join(groups, &it.group_id, &it.member_id)
@@ -77,23 +81,18 @@ pub(crate) fn of_request(
     }
 }
 
-/// The next slice of the requests for offsets that take several.
-pub(crate) fn of_slice(offsets: &OffsetManager) -> usize {
-    offsets.unfinished().map(|request| of_offsets(offsets, request)).max().unwrap_or(0)
+pub(crate) fn of_marker(offsets: &OffsetManager, producer: ProducerId) -> usize {
+    offsets.store().pending_for(producer).take(LOOKUPS_MAX).count() * ELEMENTS_PER_OFFSET
 }
 
-fn of_offsets(offsets: &OffsetManager, request: &GroupRequest) -> usize {
-    match request {
-        GroupRequest::Commit(commit) | GroupRequest::TxnCommit(commit, _) => {
-            let partitions = commit.request.topics.iter().map(|it| it.partitions.len());
-            partitions.sum::<usize>() / OFFSETS_PER_ELEMENT
-        }
-        GroupRequest::Fetch { group, .. } => match &group.topics {
-            Some(topics) => topics.iter().map(|it| 1 + it.partition_indexes.len()).sum(),
-            None => offsets.store().of(&group.group_id).map_or(0, |it| it.len()),
-        },
-        _ => 0,
-    }
+fn of_commit(request: &OffsetCommitRequest) -> usize {
+    let topics = request.topics.iter().map(|topic| {
+        let metadata = topic.partitions.iter().filter_map(|it| it.committed_metadata.as_ref());
+        let keys = topic.partitions.len() * (request.group_id.len() + topic.name.len());
+        let bytes = keys + metadata.map(|it| it.len()).sum::<usize>();
+        1 + topic.partitions.len() * ELEMENTS_PER_OFFSET + bytes / RECORD_BYTES_PER_ELEMENT
+    });
+    topics.sum()
 }
 
 /// Only the last member that joins a classic group starts a generation.

@@ -10,6 +10,8 @@ use crate::message::{GroupReply, StateRequests};
 
 /// The work of finding a group and its offsets.
 pub(crate) const GROUP_WORK: usize = 8;
+/// The work of validating and encoding an offset, or of applying it.
+pub(crate) const OFFSET_WORK: usize = 4;
 
 /// The state machine that hosts the components. They are generic so as not to depend on it.
 pub(crate) trait Machine:

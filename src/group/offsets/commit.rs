@@ -1,25 +1,22 @@
 //! OffsetCommit and TxnOffsetCommit, and the removal of one offset.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::PartitionIndex;
 use coordinator::{TransactionalProducer, Turn};
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::offset_commit_response::OffsetCommitResponsePartition;
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, Str};
 
 use super::OffsetManager;
-use super::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
-use super::commit_progress::{Commit, CommitOptions};
+use super::accepted::{Accepted, AcceptedOffset};
 use super::record::offset_tombstone;
 use super::store::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::classic::group::{Group, GroupState};
 use crate::manager::GroupManager;
 use crate::membership::any::AnyGroup;
-use crate::message::{GroupEnvelope, GroupRequest, OffsetCommit, fail_successes, own};
-use crate::turn::Machine;
+use crate::message::{OffsetCommit, OffsetTransaction, fail_successes, own};
+use crate::turn::{Machine, OFFSET_WORK};
 
 /// From this version on topics are named by their ids.
 pub(super) const VERSION_TOPIC_IDS: i16 = 10;
@@ -28,132 +25,109 @@ const VERSION_MEMBER_EPOCHS: i16 = 9;
 /// The TxnOffsetCommit version that has both of the above.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
-/// Encoding and copying this much metadata takes as long as a further offset.
-const METADATA_BYTES_PER_OFFSET: usize = 256;
+/// What distinguishes the APIs and versions that commit offsets.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommitOptions {
+    uses_topic_ids: bool,
+    knows_member_epochs: bool,
+    producer: Option<TransactionalProducer>,
+    verified: Result<(), ErrorCode>,
+}
 
-impl OffsetManager {
-    /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
-    pub(super) fn begin_commit(
-        &mut self,
-        turn: &Turn<'_, impl Machine>,
-        groups: &GroupManager,
-        envelope: &GroupEnvelope,
-    ) -> Commit {
-        let (request, options) = commit_options(envelope);
-        let allowed = options.verified.and_then(|()| match groups.find(&request.group_id) {
-            Some(group) => check_member_epoch(group, turn.metadata, request, options),
-            None => check_generation(groups.classic().get(&request.group_id), request, options),
-        });
-        Commit {
-            options,
-            allowed,
-            group_id: self.offsets.group_id(&request.group_id),
-            next: (0, 0),
-            accepted: self.spare_offsets.take(),
-            encoded: self.spare_records.take(),
-            bytes_max: turn.plain_bytes_max(),
-            compressing: None,
+impl CommitOptions {
+    pub(crate) fn plain(version: i16) -> Self {
+        Self {
+            uses_topic_ids: version >= VERSION_TOPIC_IDS,
+            knows_member_epochs: version >= VERSION_MEMBER_EPOCHS,
+            producer: None,
+            verified: Ok(()),
         }
     }
 
-    /// Runs one slice. The last one writes all offsets atomically and returns the response.
-    pub(super) fn run_commit(
+    pub(crate) fn transactional(version: i16, transaction: &OffsetTransaction) -> Self {
+        Self {
+            uses_topic_ids: version >= TXN_VERSION_TOPIC_IDS,
+            knows_member_epochs: version >= TXN_VERSION_TOPIC_IDS,
+            producer: Some(TransactionalProducer {
+                id: transaction.producer_id,
+                epoch: transaction.producer_epoch,
+                guard: transaction.verification.unwrap_or_default(),
+            }),
+            verified: transaction.verification.map(|_| ()),
+        }
+    }
+}
+
+impl OffsetManager {
+    /// Writes the valid offsets atomically. Those of a transaction stay pending until its marker.
+    pub(crate) fn commit(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        OffsetCommit { request, results }: &mut OffsetCommit,
-        commit: &mut Commit,
-    ) -> Option<OffsetCommitResponse> {
-        let mut room = turn.size(OFFSETS_PER_SLICE);
-        while let (topic, first) = commit.next
-            && let Some(requested) = request.topics.get(topic)
-        {
-            let mut end = first;
-            while room > 0
-                && let Some(partition) = requested.partitions.get(end)
-            {
-                let metadata_bytes = partition.committed_metadata.as_ref().map_or(0, |it| it.len());
-                room = room.saturating_sub(1 + metadata_bytes / METADATA_BYTES_PER_OFFSET);
-                end += 1;
+        OffsetCommit { request, mut results }: OffsetCommit,
+        options: CommitOptions,
+    ) -> OffsetCommitResponse {
+        let allowed = options.verified.and_then(|()| match groups.find(&request.group_id) {
+            Some(group) => check_member_epoch(group, turn.metadata, &request, options),
+            None => check_generation(groups.classic().get(&request.group_id), &request, options),
+        });
+        let mut accepted = Accepted {
+            group_id: self.offsets.group_id(&request.group_id),
+            offsets: self.spare_offsets.take(),
+            encoded: self.spare_records.take(),
+            bytes_max: turn.plain_bytes_max(),
+        };
+        for (requested, results) in request.topics.iter().zip(&mut results) {
+            turn.charge(requested.partitions.len() * OFFSET_WORK);
+            let topic = find_topic(turn.metadata, options.uses_topic_ids, requested);
+            let name = topic.map(|it| self.offsets.topic_name(&accepted.group_id, &it.name));
+            let name = name.unwrap_or_default();
+            accepted.offsets.reserve(requested.partitions.len());
+            for (partition, result) in requested.partitions.iter().zip(&mut results.partitions) {
+                let checked = topic.and_then(|topic| {
+                    check_partition(topic, partition).and(allowed)?;
+                    self.check_metadata(partition)?;
+                    let key = (name.clone(), partition.partition_index);
+                    // Later, the sweep's tombstone would remove the new offset with the stale one.
+                    self.remove_if_stale(turn, &accepted.group_id, &key);
+                    let value = read(topic, partition, turn.date_ms(), request.retention_time_ms);
+                    accepted.add(key, value)
+                });
+                result.error_code = checked.err().unwrap_or(ErrorCode::NONE);
             }
-            let slice = &mut results[topic].partitions[first..end];
-            self.check_offsets(turn, request, requested, slice, commit);
-            commit.next = (topic, end);
-            if end < requested.partitions.len() {
-                return None;
-            }
-            // A topic without partitions counts too.
-            room = room.checked_sub(usize::from(end == 0))?;
-            commit.next = (topic + 1, 0);
         }
-        if !commit.accepted.is_empty() {
-            if commit.options.producer.is_none() {
-                groups.renew_classic_session(turn.now.mono, &commit.group_id, &request.member_id);
+        if !accepted.offsets.is_empty() {
+            if options.producer.is_none() {
+                groups.renew_classic_session(turn.now.mono, &accepted.group_id, &request.member_id);
             }
-            if !self.write_offsets(turn, groups, commit)? {
-                fail_successes(results, ErrorCode::UNKNOWN_SERVER_ERROR);
+            if !self.write_offsets(turn, groups, &mut accepted, options.producer) {
+                fail_successes(&mut results, ErrorCode::UNKNOWN_SERVER_ERROR);
             }
         }
-        self.spare_offsets.recycle(std::mem::take(&mut commit.accepted));
-        self.spare_records.recycle(std::mem::take(&mut commit.encoded));
-        Some(OffsetCommitResponse { topics: std::mem::take(results), ..Default::default() })
+        self.spare_offsets.recycle(accepted.offsets);
+        self.spare_records.recycle(accepted.encoded);
+        OffsetCommitResponse { topics: results, ..Default::default() }
     }
 
-    /// Sets the results of the commit's next partitions, which belong to `requested`.
-    fn check_offsets(
-        &mut self,
-        turn: &mut Turn<'_, impl Machine>,
-        request: &OffsetCommitRequest,
-        requested: &OffsetCommitRequestTopic,
-        results: &mut [OffsetCommitResponsePartition],
-        commit: &mut Commit,
-    ) {
-        turn.charge(results.len() * OFFSET_WORK);
-        let topic = find_topic(turn.metadata, commit.options.uses_topic_ids, requested);
-        let name = topic.map(|it| self.offsets.topic_name(&commit.group_id, &it.name));
-        let name = name.unwrap_or_default();
-        commit.accepted.reserve(results.len());
-        for (partition, result) in requested.partitions[commit.next.1..].iter().zip(results) {
-            let checked = topic.and_then(|topic| {
-                check_partition(topic, partition).and(commit.allowed)?;
-                self.check_metadata(partition)?;
-                let key = (name.clone(), partition.partition_index);
-                // Later, the sweep's tombstone would remove the new offset with the stale one.
-                self.remove_if_stale(turn, &commit.group_id, &key);
-                let value = read(topic, partition, turn.date_ms(), request.retention_time_ms);
-                commit.accept(key, value)
-            });
-            result.error_code = checked.err().unwrap_or(ErrorCode::NONE);
-        }
-    }
-
-    /// Returns whether the offsets fit into one batch, or `None` while they are being compressed.
+    /// Returns whether the offsets fit into one batch.
     fn write_offsets(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        commit: &mut Commit,
-    ) -> Option<bool> {
-        let (producer, group) = (commit.options.producer, commit.group_id.clone());
-        let written = match commit.compressing.take() {
-            Some(write) => turn.continue_write(write),
-            None if commit.is_too_large() => return Some(false),
-            None => turn.start_write(producer, commit.records()),
-        };
-        let Ok(unfinished) = written else { return Some(false) };
-        if unfinished.is_some() {
-            commit.compressing = unfinished;
-            return None;
+        accepted: &mut Accepted,
+        producer: Option<TransactionalProducer>,
+    ) -> bool {
+        if accepted.is_too_large() || turn.write_slices(producer, accepted.records()).is_err() {
+            return false;
         }
-        groups.create_if_absent(turn, &group);
-        let offsets = VecDeque::from(std::mem::take(&mut commit.accepted));
-        self.counters.offset_commits += offsets.len() as u64;
-        self.submit(
-            turn,
-            groups,
-            Job::Store { group, transaction: producer.map(|it| it.id), offsets },
-        );
-        Some(true)
+        groups.create_if_absent(turn, &accepted.group_id);
+        self.counters.offset_commits += accepted.offsets.len() as u64;
+        turn.charge(accepted.offsets.len() * OFFSET_WORK);
+        for AcceptedOffset { partition, value, .. } in accepted.offsets.drain(..) {
+            let key = OffsetKey(accepted.group_id.clone(), partition);
+            self.offsets.put(Some(turn.position()), key, value, producer.map(|it| it.id));
+        }
+        true
     }
 
     fn check_metadata(&self, partition: &OffsetCommitRequestPartition) -> Result<(), ErrorCode> {
@@ -258,34 +232,6 @@ fn read(
         commit_timestamp_ms: now_ms,
         expire_timestamp_ms: (retention_ms != -1).then(|| now_ms.saturating_add(retention_ms)),
         topic_id: topic.id,
-    }
-}
-
-fn commit_options(envelope: &GroupEnvelope) -> (&OffsetCommitRequest, CommitOptions) {
-    match &envelope.request {
-        GroupRequest::TxnCommit(commit, transaction) => {
-            let options = CommitOptions {
-                uses_topic_ids: envelope.version >= TXN_VERSION_TOPIC_IDS,
-                knows_member_epochs: envelope.version >= TXN_VERSION_TOPIC_IDS,
-                producer: Some(TransactionalProducer {
-                    id: transaction.producer_id,
-                    epoch: transaction.producer_epoch,
-                    guard: transaction.verification.unwrap_or_default(),
-                }),
-                verified: transaction.verification.map(|_| ()),
-            };
-            (&commit.request, options)
-        }
-        GroupRequest::Commit(commit) => {
-            let options = CommitOptions {
-                uses_topic_ids: envelope.version >= VERSION_TOPIC_IDS,
-                knows_member_epochs: envelope.version >= VERSION_MEMBER_EPOCHS,
-                producer: None,
-                verified: Ok(()),
-            };
-            (&commit.request, options)
-        }
-        other => base::unexpected(&other),
     }
 }
 

@@ -1,7 +1,7 @@
 //! OffsetFetch, for one group.
 
-use base::{Token, Uuid};
-use coordinator::{CoordinatorError, Turn};
+use base::Uuid;
+use coordinator::CoordinatorError;
 use metadata::Image;
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::offset_fetch_response::{
@@ -14,8 +14,7 @@ use super::commit::VERSION_TOPIC_IDS;
 use super::store::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
 use super::sweeper::Sweeper;
 use crate::manager::GroupManager;
-use crate::message::{GroupEnvelope, GroupReply, GroupRequest, no_offset};
-use crate::turn::Machine;
+use crate::message::{GroupEnvelope, GroupReply, no_offset};
 
 /// One group's part of a request.
 struct Fetch<'a> {
@@ -30,36 +29,22 @@ struct Fetch<'a> {
 }
 
 impl OffsetManager {
-    pub(super) fn handle_fetch(
-        &self,
-        turn: &mut Turn<'_, impl Machine>,
-        groups: &GroupManager,
-        envelope: &GroupEnvelope,
-        ticket: Token,
-    ) {
-        let GroupRequest::Fetch { group, require_stable } = &envelope.request else {
-            base::unexpected(&envelope.request)
-        };
-        let response = if self.in_doubt.contains(&group.group_id) {
-            envelope.failure_response(CoordinatorError::Loading)
-        } else if let Err(error) = may_fetch(groups, group) {
-            envelope.error_reply(error)
-        } else {
-            GroupReply::Fetch(self.fetch(turn.metadata, envelope.version, group, *require_stable))
-        };
-        turn.charge(response.entries());
-        turn.respond_now(ticket, response);
-    }
-
     /// The committed offsets of a group. A missing offset or group gives −1 and no error.
-    fn fetch(
+    pub(crate) fn fetch(
         &self,
         image: &Image,
-        version: i16,
+        groups: &GroupManager,
+        envelope: &GroupEnvelope,
         request: &OffsetFetchRequestGroup,
         require_stable: bool,
-    ) -> OffsetFetchResponseGroup {
-        let group = &request.group_id;
+    ) -> GroupReply {
+        if self.in_doubt.contains(&request.group_id) {
+            return envelope.failure_response(CoordinatorError::Loading);
+        }
+        if let Err(error) = may_fetch(groups, request) {
+            return envelope.error_reply(error);
+        }
+        let (group, version) = (&request.group_id, envelope.version);
         let committed = self.offsets.visible(group);
         let unstable = require_stable.then_some(&self.offsets);
         let fetch = Fetch { image, version, group, committed, sweeper: &self.sweeper, unstable };
@@ -67,7 +52,8 @@ impl OffsetManager {
             Some(topics) => topics.iter().map(|topic| fetch.topic(topic)).collect(),
             None => fetch.all(),
         };
-        OffsetFetchResponseGroup { group_id: group.clone(), topics, ..Default::default() }
+        let group_id = group.clone();
+        GroupReply::Fetch(OffsetFetchResponseGroup { group_id, topics, ..Default::default() })
     }
 }
 

@@ -1,8 +1,7 @@
 //! Committed offsets: their requests, their expiry, and their removal with a group or topic.
 
-pub(crate) mod backlog;
+mod accepted;
 mod commit;
-mod commit_progress;
 mod deletion;
 mod expiry;
 mod fetch;
@@ -18,34 +17,28 @@ use protocol::offset_delete_response::OffsetDeleteResponseTopic;
 use protocol::{OffsetCommitValue, Str};
 use telemetry::GroupCounters;
 
-use self::backlog::{Backlog, Job, OFFSET_WORK, OFFSETS_PER_SLICE};
-use self::commit_progress::{AcceptedOffset, Commit};
+use self::accepted::AcceptedOffset;
+pub(crate) use self::commit::CommitOptions;
 use self::store::{OffsetAndMetadata, OffsetKey, Offsets, TopicPartition};
 use self::sweeper::Sweeper;
 use crate::config::GroupConfig;
 use crate::manager::GroupManager;
 use crate::message::{GroupEnvelope, GroupReply, GroupRequest};
-use crate::turn::{GROUP_WORK, Machine};
+use crate::turn::{GROUP_WORK, Machine, OFFSET_WORK};
 
-/// A request that writes and may take several turns.
+/// A DeleteGroups or OffsetDelete that takes several turns, so that the log can take its tombstones.
 #[derive(Debug)]
-struct Running {
+struct Deletion {
     envelope: GroupEnvelope,
     ticket: Token,
-    progress: Progress,
+    /// The index of the next group of a DeleteGroups.
+    next_group: usize,
+    /// The results of an OffsetDelete so far.
+    results: Vec<OffsetDeleteResponseTopic>,
     continue_at: Instant,
 }
 
-#[derive(Debug)]
-enum Progress {
-    Commit(Commit),
-    /// The index of the next group.
-    DeleteGroups(usize),
-    /// The results so far.
-    DeleteOffsets(Vec<OffsetDeleteResponseTopic>),
-}
-
-impl Running {
+impl Deletion {
     fn fail(self, turn: &mut Turn<'_, impl Machine>, error: CoordinatorError) {
         turn.respond_now(self.ticket, self.envelope.failure_response(error));
     }
@@ -64,8 +57,7 @@ pub(crate) struct OffsetManager {
     in_doubt: SortedSet<Str>,
     /// The end of the loaded log.
     loaded: Position,
-    running: Option<Running>,
-    backlog: Backlog,
+    deletion: Option<Deletion>,
     spare_offsets: Spares<AcceptedOffset>,
     spare_records: Spares<u8>,
     sweeper: Sweeper,
@@ -91,40 +83,23 @@ impl OffsetManager {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.running.is_some() || !self.backlog.is_empty()
+        self.deletion.is_some()
     }
 
-    /// The requests that later slices answer.
-    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &GroupRequest> {
-        let fetches = self.backlog.jobs.iter().filter_map(|(_, job)| match job {
-            Job::Fetch(envelope, _) => Some(&envelope.request),
-            _ => None,
-        });
-        let fetches = fetches.take(OFFSETS_PER_SLICE.default_count());
-        fetches.chain(self.running.as_ref().map(|it| &it.envelope.request))
-    }
-
-    /// Handles a request that reads, writes or deletes offsets, or its first slice.
-    pub(crate) fn handle(
+    /// Runs the first slice of a DeleteGroups or an OffsetDelete.
+    pub(crate) fn delete(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
         envelope: GroupEnvelope,
         ticket: Token,
     ) {
-        let progress = match &envelope.request {
-            GroupRequest::Fetch { .. } if self.backlog.has_changes() => {
-                return self.submit(turn, groups, Job::Fetch(Box::new(envelope), ticket));
-            }
-            GroupRequest::Fetch { .. } => {
-                return self.handle_fetch(turn, groups, &envelope, ticket);
-            }
-            GroupRequest::Delete(_) => Progress::DeleteGroups(0),
-            GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
-            _ => Progress::Commit(self.begin_commit(turn, groups, &envelope)),
-        };
-        let continue_at = turn.now.mono;
-        self.run_request(turn, groups, Running { envelope, ticket, progress, continue_at });
+        let (next_group, results, continue_at) = (0, Vec::new(), turn.now.mono);
+        self.run_deletion(
+            turn,
+            groups,
+            Deletion { envelope, ticket, next_group, results, continue_at },
+        );
     }
 
     pub(crate) fn replay(
@@ -155,7 +130,7 @@ impl OffsetManager {
 
     pub(crate) fn replay_marker(&mut self, marker: Marker, is_committed: bool) {
         let Marker { producer_id, is_commit, .. } = marker;
-        let keys = self.offsets.end_transaction(None, producer_id, is_commit, usize::MAX);
+        let keys = self.offsets.end_transaction(None, producer_id, is_commit);
         if !is_committed {
             self.in_doubt.extend(keys.into_iter().map(|key| key.0));
         }
@@ -166,13 +141,10 @@ impl OffsetManager {
         self.next_expiry = Some(turn.now.mono + self.expiry_interval);
     }
 
-    pub(crate) fn on_marker(
-        &mut self,
-        turn: &mut Turn<'_, impl Machine>,
-        groups: &GroupManager,
-        marker: Marker,
-    ) {
-        self.submit(turn, groups, Job::End(marker));
+    pub(crate) fn on_marker(&mut self, turn: &mut Turn<'_, impl Machine>, marker: Marker) {
+        let Marker { producer_id, is_commit, .. } = marker;
+        let keys = self.offsets.end_transaction(Some(turn.position()), producer_id, is_commit);
+        turn.charge(keys.len() * OFFSET_WORK);
     }
 
     pub(crate) fn on_metadata_update(
@@ -191,22 +163,19 @@ impl OffsetManager {
             self.in_doubt.clear();
         }
         self.sweeper.on_commit(position);
-        self.backlog.on_commit(position);
         self.offsets.commit(position);
     }
 
     pub(crate) fn rollback(&mut self, turn: &mut Turn<'_, impl Machine>, position: Position) {
-        self.backlog.on_rollback(position);
         self.offsets.rollback(position);
         self.sweeper.on_rollback(turn.now.mono, position);
-        if let Some(running) = self.running.take() {
-            running.fail(turn, CoordinatorError::TimedOut);
+        if let Some(deletion) = self.deletion.take() {
+            deletion.fail(turn, CoordinatorError::TimedOut);
         }
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        let running = self.running.as_ref().map(|it| it.continue_at);
-        let sliced = self.backlog.next_timer().or(running).or(self.sweeper.next_timer());
+        let sliced = self.deletion.as_ref().map(|it| it.continue_at).or(self.sweeper.next_timer());
         Instant::earliest([self.next_expiry, sliced])
     }
 
@@ -220,92 +189,41 @@ impl OffsetManager {
             self.sweeper.start_expiry(turn.now.mono);
             self.next_expiry = Some(turn.now.mono + self.expiry_interval);
         }
-        if !self.backlog.is_empty() {
-            self.run_backlog(turn, groups);
-        } else if let Some(running) = self.running.take() {
-            self.run_request(turn, groups, running);
+        if let Some(deletion) = self.deletion.take() {
+            self.run_deletion(turn, groups, deletion);
         }
-        // A pass must not see a part of a change, or delete a group that a request is deleting.
+        // A pass must not delete a group that a request is deleting.
         if !self.is_busy() {
             self.sweep(turn, groups);
         }
     }
 
     pub(crate) fn on_unload(&mut self, turn: &mut Turn<'_, impl Machine>) {
-        self.backlog.on_unload(turn);
-        if let Some(running) = self.running.take() {
-            running.fail(turn, CoordinatorError::NotCoordinator);
+        if let Some(deletion) = self.deletion.take() {
+            deletion.fail(turn, CoordinatorError::NotCoordinator);
         }
     }
 
-    /// Runs one slice of a request. The last one responds.
-    fn run_request(
+    /// Runs one slice. The last one responds.
+    fn run_deletion(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        mut running: Running,
+        mut deletion: Deletion,
     ) {
-        let response = match (&mut running.progress, &mut running.envelope.request) {
-            (
-                Progress::Commit(commit),
-                GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _),
-            ) => self.run_commit(turn, groups, request, commit).map(GroupReply::Commit),
-            (Progress::DeleteOffsets(results), GroupRequest::DeleteOffsets(request)) => {
+        let Deletion { envelope, ticket, next_group, results, .. } = &mut deletion;
+        let response = match &envelope.request {
+            GroupRequest::DeleteOffsets(request) => {
                 self.delete_offsets(turn, groups, request, results).map(GroupReply::DeleteOffsets)
             }
-            (Progress::DeleteGroups(next), GroupRequest::Delete(request)) => {
-                self.empty_groups(turn, groups, request, next).then(|| {
-                    GroupReply::Delete(self.delete_groups(turn, groups, request, running.ticket))
-                })
-            }
-            (_, other) => base::unexpected(&other),
+            GroupRequest::Delete(request) => self
+                .empty_groups(turn, groups, request, next_group)
+                .then(|| GroupReply::Delete(self.delete_groups(turn, groups, request, *ticket))),
+            other => base::unexpected(&other),
         };
         match response {
-            Some(response) => groups.respond(turn, running.ticket, response),
-            None => self.running = Some(Running { continue_at: turn.now.mono, ..running }),
-        }
-    }
-
-    /// Runs the job's first slice at once, unless earlier jobs wait.
-    fn submit(&mut self, turn: &mut Turn<'_, impl Machine>, groups: &GroupManager, job: Job) {
-        self.backlog.jobs.push_back((turn.position(), job));
-        if self.backlog.jobs.len() == 1 {
-            self.run_backlog(turn, groups);
-        }
-    }
-
-    /// Runs one slice of the backlog.
-    fn run_backlog(&mut self, turn: &mut Turn<'_, impl Machine>, groups: &GroupManager) {
-        self.backlog.continue_at = turn.now.mono;
-        let end = turn.work() + turn.size(OFFSETS_PER_SLICE) * OFFSET_WORK;
-        while let room @ 1.. = end.saturating_sub(turn.work()) / OFFSET_WORK
-            && let Some((position, job)) = self.backlog.jobs.front_mut()
-        {
-            // A committed write cannot be rolled back, so it needs no undo log.
-            let at = Some(*position).filter(|it| *it > self.backlog.committed);
-            let (count, is_done) = match job {
-                Job::Store { group, transaction, offsets } => {
-                    let count = offsets.len().min(room);
-                    for AcceptedOffset { partition, value, .. } in offsets.drain(..count) {
-                        let key = OffsetKey(group.clone(), partition);
-                        self.offsets.put(at, key, value, *transaction);
-                    }
-                    (count, offsets.is_empty())
-                }
-                Job::End(Marker { producer_id, is_commit, .. }) => {
-                    let keys = self.offsets.end_transaction(at, *producer_id, *is_commit, room);
-                    (keys.len(), keys.len() < room)
-                }
-                Job::Fetch(..) => (1, true),
-            };
-            turn.charge(count * OFFSET_WORK);
-            match self.backlog.jobs.pop_front_if(|_| is_done) {
-                Some((_, Job::Store { offsets, .. })) => self.spare_offsets.recycle(offsets.into()),
-                Some((_, Job::Fetch(envelope, ticket))) => {
-                    self.handle_fetch(turn, groups, &envelope, ticket);
-                }
-                Some((_, Job::End(_))) | None => {}
-            }
+            Some(response) => groups.respond(turn, deletion.ticket, response),
+            None => self.deletion = Some(Deletion { continue_at: turn.now.mono, ..deletion }),
         }
     }
 }

@@ -193,17 +193,20 @@ impl Offsets {
         self.set(at, key, None);
     }
 
-    /// Applies a marker to at most `keys_max` of the transaction's keys, and returns those.
+    /// The keys with an offset in the producer's open transaction.
+    pub(crate) fn pending_for(&self, producer: ProducerId) -> impl Iterator<Item = &OffsetKey> {
+        let entries = self.pending_by_producer.range((producer, first_key(&Str::new()))..);
+        entries.take_while(move |(id, _)| *id == producer).map(|(_, key)| key)
+    }
+
+    /// Applies a marker, and returns the transaction's keys.
     pub(crate) fn end_transaction(
         &mut self,
         at: Option<Position>,
         producer: ProducerId,
         is_commit: bool,
-        keys_max: usize,
     ) -> Vec<OffsetKey> {
-        let entries = self.pending_by_producer.range((producer, first_key(&Str::new()))..);
-        let entries = entries.take_while(|(id, _)| *id == producer).take(keys_max);
-        let keys: Vec<OffsetKey> = entries.map(|(_, key)| key.clone()).collect();
+        let keys = Vec::from_iter(self.pending_for(producer).cloned());
         // Sorted maps remove fastest from the back, and insert fastest at the back.
         let removed = keys.iter().rev().map(|key| {
             self.pending_by_producer.remove(&(producer, key.clone()));
