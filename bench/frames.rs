@@ -173,7 +173,7 @@ mod tests {
             let Some(Records::Bytes(bytes)) = &partition.records else { panic!("records") };
             assert!((15_000..=16_384).contains(&bytes.len()), "{}", bytes.len());
             assert_eq!(bytes.len(), frames.payload_bytes);
-            single_batch(bytes, true).expect("a batch").check_crc().expect("its CRC");
+            single_batch(bytes).expect("a batch").check_crc().expect("its CRC");
         }
     }
 

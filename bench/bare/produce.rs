@@ -243,8 +243,8 @@ fn check_crc(batch: &[u8]) -> io::Result<()> {
 
 /// Reads the records with a broker's decoders, which need their own copy of the compressed bytes.
 fn decompress(batch: &[u8], decoders: &mut IdleCodecs) -> Result<(), BatchError> {
-    let batch = records::single_batch(&Bytes::copy_from_slice(batch), true)?;
-    let mut check = batch.check_records_with(&ANY_RECORDS, decoders)?;
+    let batch = records::single_batch(&Bytes::copy_from_slice(batch))?;
+    let mut check = batch.check_compressed(&ANY_RECORDS, decoders)?;
     while check.advance(usize::MAX)?.is_none() {}
     check.recycle(decoders);
     Ok(())

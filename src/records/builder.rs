@@ -304,7 +304,8 @@ fn size_of_field(bytes: usize) -> i32 {
 mod tests {
     use super::*;
     use crate::codec::Codec;
-    use crate::{MaxTimestamp, ProduceRules, Stamp, rebuild};
+    use crate::tests::checks::{check, check_at_once};
+    use crate::{IdleCodecs, MaxTimestamp, ProduceRules, Stamp, rebuild};
     use proptest::prelude::*;
 
     const RULES: ProduceRules = ProduceRules {
@@ -376,7 +377,7 @@ mod tests {
             let plain_bytes = builder.plain_bytes();
             let batch = builder.build();
             batch.check_produced(&RULES).unwrap();
-            let checked = batch.check_records(&RULES).unwrap().finish().unwrap();
+            let checked = check_at_once(&batch, &RULES).unwrap();
             prop_assert!(checked.offsets_contiguous);
             prop_assert_eq!(checked.max_timestamp, batch.header().max_timestamp);
             prop_assert_eq!(checked.plain_bytes as usize + HEADER_BYTES, plain_bytes);
@@ -384,12 +385,7 @@ mod tests {
             prop_assert!(read.iter().map(|(_, record)| record).eq(&records));
             prop_assert!(read.iter().enumerate().all(|(n, (offset, _))| offset.0 == n as i64));
 
-            let mut paused = batch.check_records(&RULES).unwrap();
-            let again = loop {
-                if let Some(checked) = paused.advance(7).unwrap() {
-                    break checked;
-                }
-            };
+            let again = check(&batch, &RULES, 7, &mut IdleCodecs::default()).unwrap();
             prop_assert_eq!(again, checked);
 
             let target = Codec::from_id(target).unwrap();

@@ -16,8 +16,6 @@ use crate::{gzip, lz4, snappy, zstandard, zstd_encoder};
 
 /// Selects zlib's default level.
 pub const GZIP_LEVEL_DEFAULT: i32 = -1;
-/// The lowest zstd level.
-pub const ZSTD_LEVEL_MIN: i32 = -131_072;
 /// The highest zstd level.
 pub const ZSTD_LEVEL_MAX: i32 = 22;
 /// The zstd level that Kafka's producer uses.
@@ -106,7 +104,7 @@ pub enum Compression {
     Lz4,
     /// Zstandard.
     Zstd {
-        /// From [`ZSTD_LEVEL_MIN`] to [`ZSTD_LEVEL_MAX`]. Those above 19 have the effect of 19.
+        /// From −131,072 to [`ZSTD_LEVEL_MAX`]. Those above 19 have the effect of 19.
         level: i32,
     },
 }

@@ -10,8 +10,6 @@ pub mod code {
     pub const MESSAGE_TOO_LARGE: i16 = 10;
     /// `INVALID_TIMESTAMP`.
     pub const INVALID_TIMESTAMP: i16 = 32;
-    /// `UNSUPPORTED_COMPRESSION_TYPE`.
-    pub const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
     /// `INVALID_RECORD`.
     pub const INVALID_RECORD: i16 = 87;
 }
@@ -106,9 +104,6 @@ pub enum BatchError {
     /// Exceeds [`crate::DECOMPRESSED_BYTES_MAX`]. `MESSAGE_TOO_LARGE`, so the producer splits it.
     #[error("the batch decompresses to more than {} bytes", crate::DECOMPRESSED_BYTES_MAX)]
     DecompressedTooLarge,
-    /// Zstandard in a Produce request below version 7. `UNSUPPORTED_COMPRESSION_TYPE`.
-    #[error("zstd requires Produce version 7 or later")]
-    ZstdNotAllowed,
     /// An undefined codec id. `UNKNOWN_SERVER_ERROR`, as in Kafka.
     #[error("compression codec {0} is undefined")]
     UnknownCodec(u8),
@@ -141,7 +136,6 @@ impl BatchError {
             BatchError::TooLarge { .. } | BatchError::DecompressedTooLarge => {
                 code::MESSAGE_TOO_LARGE
             }
-            BatchError::ZstdNotAllowed => code::UNSUPPORTED_COMPRESSION_TYPE,
             BatchError::UnknownCodec(_) | BatchError::Compression(_) => code::UNKNOWN_SERVER_ERROR,
         }
     }

@@ -38,9 +38,7 @@ mod zstd_encoder;
 
 pub use batch::{Batch, Crc, MaxTimestamp, Stamp, crc_of};
 pub use builder::{BatchBuilder, NewRecord};
-pub use codec::{
-    Codec, Compression, GZIP_LEVEL_DEFAULT, ZSTD_LEVEL_DEFAULT, ZSTD_LEVEL_MAX, ZSTD_LEVEL_MIN,
-};
+pub use codec::{Codec, Compression, GZIP_LEVEL_DEFAULT, ZSTD_LEVEL_DEFAULT, ZSTD_LEVEL_MAX};
 pub use control::{
     CONTROL_KEY_BYTES, ControlKey, ControlType, END_TRANSACTION_VALUE_BYTES, EndTransaction,
     end_transaction_marker,
@@ -68,6 +66,7 @@ pub use zstandard::ZSTD_WINDOW_LOG_MAX;
 #[cfg(test)]
 mod tests {
     mod against_kafka;
+    pub(crate) mod checks;
     mod reuse;
     mod slices;
 }

@@ -7,7 +7,6 @@
 use bytes::Bytes;
 
 use crate::batch::{Batch, next_batch_bytes};
-use crate::codec::Codec;
 use crate::error::{BatchError, RecordError, RecordErrors, RejectedRecord};
 use crate::head::Head;
 use crate::header::{BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType};
@@ -51,11 +50,8 @@ pub struct CheckedRecords {
 
 /// The only batch of a partition in Produce v3+. As in Kafka, a trailing partial batch is ignored.
 #[inline]
-pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchError> {
+pub fn single_batch(bytes: &Bytes) -> Result<Batch, BatchError> {
     let Some(batch) = Batch::read(bytes)? else { return Err(BatchError::NoBatch) };
-    if !zstd_allowed && batch.header().codec() == Ok(Codec::Zstd) {
-        return Err(BatchError::ZstdNotAllowed);
-    }
     match next_batch_bytes(bytes.get(batch.size()..).unwrap_or_default())? {
         None => Ok(batch),
         Some(_) => Err(BatchError::SeveralBatches),
@@ -78,27 +74,22 @@ impl Batch {
         check_header(header)
     }
 
-    /// Starts to validate the records of a batch that passed [`Batch::check_produced`].
-    pub fn check_records(&self, rules: &ProduceRules) -> Result<RecordsCheck, BatchError> {
-        self.check_records_with(rules, &mut IdleCodecs::default())
-    }
-
-    /// [`Batch::check_records`] with a decoder taken from `idle`. [`RecordsCheck::recycle`]
-    /// returns it.
-    pub fn check_records_with(
+    /// Starts to validate the records of a batch that passed [`Batch::check_produced`], with a
+    /// decoder taken from `idle`. [`RecordsCheck::recycle`] returns the decoder.
+    ///
+    /// # Panics
+    /// If the batch is not compressed.
+    pub fn check_compressed(
         &self,
         rules: &ProduceRules,
         idle: &mut IdleCodecs,
     ) -> Result<RecordsCheck, BatchError> {
-        let source = if self.header().is_compressed() {
-            Source::Stream(Scanner::new(self, rules.decompressed_record_bytes_max, idle)?)
-        } else {
-            Source::Plain { bytes: self.record_bytes(), position: 0 }
-        };
-        Ok(RecordsCheck { validator: Validator::new(self.header(), rules)?, source })
+        assert!(self.header().is_compressed(), "an uncompressed batch is validated in one step");
+        let scanner = Scanner::new(self, rules.decompressed_record_bytes_max, idle)?;
+        Ok(RecordsCheck { validator: Validator::new(self.header(), rules)?, scanner })
     }
 
-    /// [`Batch::check_records`] in one step, without the state that pausing needs.
+    /// Validates the records of a batch that passed [`Batch::check_produced`], in one step.
     ///
     /// # Panics
     /// If the batch is compressed.
@@ -107,7 +98,7 @@ impl Batch {
         assert!(!self.header().is_compressed(), "a compressed batch is validated in slices");
         let records = self.bytes().get(HEADER_BYTES..).unwrap_or_default();
         let mut validator = Validator::new(self.header(), rules)?;
-        validator.plain(records, &mut 0, usize::MAX)?;
+        validator.plain(records)?;
         validator.finish(records.len() as u64)
     }
 }
@@ -134,39 +125,29 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Incremental validation of a batch's records. Decompressing one megabyte can take seconds.
+/// Incremental validation of compressed records. Decompressing one megabyte can take seconds.
 #[derive(Debug)]
 pub struct RecordsCheck {
     validator: Validator,
-    source: Source,
-}
-
-#[derive(Debug)]
-enum Source {
-    Plain { bytes: Bytes, position: usize },
-    Stream(Scanner),
+    scanner: Scanner,
 }
 
 impl RecordsCheck {
     /// Validates for about `budget` of work. Returns `None` if records remain. It must not be
     /// called after a result or an error.
     pub fn advance(&mut self, budget: usize) -> Result<Option<CheckedRecords>, BatchError> {
-        let done = match &mut self.source {
-            Source::Plain { bytes, position } => self.validator.plain(bytes, position, budget)?,
-            Source::Stream(scanner) => {
-                let pause_at = scanner.pause_after(budget);
-                loop {
-                    // A byte is at least one unit of work, so this stops soon after the limit.
-                    let room = DECOMPRESSED_BYTES_MAX + 1 - scanner.position();
-                    let stop_at = scanner.pause_after(room as usize).min(pause_at);
-                    let done = self.validator.stream(scanner, stop_at)?;
-                    if scanner.position() > DECOMPRESSED_BYTES_MAX {
-                        return Err(BatchError::DecompressedTooLarge);
-                    }
-                    if done || stop_at == pause_at {
-                        break done;
-                    }
-                }
+        let scanner = &mut self.scanner;
+        let pause_at = scanner.pause_after(budget);
+        let done = loop {
+            // A byte is at least one unit of work, so this stops soon after the limit.
+            let room = DECOMPRESSED_BYTES_MAX + 1 - scanner.position();
+            let stop_at = scanner.pause_after(room as usize).min(pause_at);
+            let done = self.validator.stream(scanner, stop_at)?;
+            if scanner.position() > DECOMPRESSED_BYTES_MAX {
+                return Err(BatchError::DecompressedTooLarge);
+            }
+            if done || stop_at == pause_at {
+                break done;
             }
         };
         done.then(|| self.validator.finish(self.plain_bytes())).transpose()
@@ -174,50 +155,27 @@ impl RecordsCheck {
 
     /// The uncompressed bytes processed so far, also after an error.
     pub fn plain_bytes(&self) -> u64 {
-        match &self.source {
-            Source::Plain { position, .. } => *position as u64,
-            Source::Stream(scanner) => scanner.position(),
-        }
+        self.scanner.position()
     }
 
     /// The work of decompression since the last call, also after an error.
     pub fn take_work(&mut self) -> usize {
-        match &mut self.source {
-            Source::Plain { .. } => 0,
-            Source::Stream(scanner) => scanner.take_work(),
-        }
+        self.scanner.take_work()
     }
 
     /// The memory that decompression takes if it continues, or 0 while that is at most 5 MB.
     pub fn large_window_bytes(&self) -> usize {
-        match &self.source {
-            Source::Plain { .. } => 0,
-            Source::Stream(scanner) => scanner.large_window_bytes(),
-        }
+        self.scanner.large_window_bytes()
     }
 
     #[cfg(test)]
     pub(crate) fn buffered_bytes(&self) -> usize {
-        match &self.source {
-            Source::Plain { .. } => 0,
-            Source::Stream(scanner) => scanner.buffered_bytes(),
-        }
+        self.scanner.buffered_bytes()
     }
 
     /// Returns its decoder for reuse. The check may be finished, failed or incomplete.
     pub fn recycle(self, idle: &mut IdleCodecs) {
-        if let Source::Stream(scanner) = self.source {
-            scanner.recycle(idle);
-        }
-    }
-
-    /// Validates all remaining records without pausing.
-    pub fn finish(mut self) -> Result<CheckedRecords, BatchError> {
-        loop {
-            if let Some(checked) = self.advance(usize::MAX)? {
-                return Ok(checked);
-            }
-        }
+        self.scanner.recycle(idle);
     }
 }
 
@@ -250,29 +208,17 @@ impl Validator {
         })
     }
 
-    /// Validates uncompressed records. Returns whether it reached the end.
+    /// Validates uncompressed records.
     #[inline(always)]
-    fn plain(
-        &mut self,
-        bytes: &[u8],
-        position: &mut usize,
-        budget_bytes: usize,
-    ) -> Result<bool, BatchError> {
-        let mut rest = bytes.get(*position..).unwrap_or_default();
-        let pause_below = rest.len().saturating_sub(budget_bytes);
+    fn plain(&mut self, mut rest: &[u8]) -> Result<(), BatchError> {
         while self.index < self.count {
-            if rest.len() < pause_below {
-                *position = bytes.len() - rest.len();
-                return Ok(false);
-            }
             let Some((head, _, after)) = Head::parse(rest) else {
                 return Err(malformed(rest, self.index));
             };
             self.record(head);
             rest = after;
         }
-        *position = bytes.len();
-        if rest.is_empty() { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
+        if rest.is_empty() { Ok(()) } else { Err(BatchError::BytesAfterRecords) }
     }
 
     /// Validates compressed records. Returns whether it reached the end.

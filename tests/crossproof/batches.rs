@@ -8,8 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base::{LeaderEpoch, Offset, Random};
 use bytes::Bytes;
 use records::{
-    Batch, BatchBuilder, BatchError, Codec, MaxTimestamp, NewRecord, ProduceRules, RecordFault,
-    RecordHeader, Stamp, TimestampType, code, single_batch,
+    Batch, BatchBuilder, BatchError, Codec, IdleCodecs, MaxTimestamp, NewRecord, ProduceRules,
+    RecordFault, RecordHeader, Stamp, TimestampType, code, single_batch,
 };
 
 const MUTATED_BATCHES: usize = 1_000;
@@ -137,7 +137,7 @@ impl std::fmt::Debug for Accepted {
 }
 
 fn validate(bytes: &Bytes) -> Result<Accepted, (bool, BatchError)> {
-    let batch = single_batch(bytes, true).map_err(|error| (false, error))?;
+    let batch = single_batch(bytes).map_err(|error| (false, error))?;
     let compressed = batch.header().is_compressed();
     check(&batch).map_err(|error| (compressed, error))
 }
@@ -154,7 +154,12 @@ fn check(batch: &Batch) -> Result<Accepted, BatchError> {
         now_ms: now.as_millis() as i64,
     };
     batch.check_produced(&rules)?;
-    let checked = batch.check_records(&rules)?.finish()?;
+    let checked = if batch.header().is_compressed() {
+        let mut check = batch.check_compressed(&rules, &mut IdleCodecs::default())?;
+        check.advance(usize::MAX)?.expect("the budget is unlimited")
+    } else {
+        batch.check_uncompressed(&rules)?
+    };
     let header = batch.stamp(&Stamp {
         base_offset: Offset(500),
         leader_epoch: LeaderEpoch(3),

@@ -1,7 +1,7 @@
 use base::{Offset, Random};
 use bytes::Bytes;
 use records::{
-    Batch, BatchBuilder, BatchError, Batches, Codec, HEADER_BYTES, LOG_OVERHEAD_BYTES,
+    Batch, BatchBuilder, BatchError, Batches, Codec, HEADER_BYTES, IdleCodecs, LOG_OVERHEAD_BYTES,
     MaxTimestamp, NewRecord, ProduceRules, RecordHeader, Stamp, TimestampType, crc_of, offsets,
     rebuild, single_batch,
 };
@@ -47,17 +47,20 @@ pub fn record_batch(data: &[u8]) -> bool {
 }
 
 fn validate(bytes: &Bytes) -> Result<Batch, BatchError> {
-    let batch = single_batch(bytes, true)?;
+    let batch = single_batch(bytes)?;
     batch.check_produced(&RULES)?;
-    let at_once = batch.check_records(&RULES)?.finish();
-    let mut validator = batch.check_records(&RULES)?;
-    let incremental = loop {
-        match validator.advance(5) {
-            Ok(None) => {}
-            Ok(Some(checked)) => break Ok(checked),
-            Err(error) => break Err(error),
+    if !batch.header().is_compressed() {
+        return batch.check_uncompressed(&RULES).map(|_| batch);
+    }
+    let check = |slice| {
+        let mut validator = batch.check_compressed(&RULES, &mut IdleCodecs::default())?;
+        loop {
+            if let Some(result) = validator.advance(slice).transpose() {
+                return result;
+            }
         }
     };
+    let (at_once, incremental) = (check(usize::MAX), check(5));
     assert_eq!(at_once, incremental, "incremental validation differs");
     at_once.map(|_| batch)
 }

@@ -65,8 +65,7 @@ impl Validation {
         now: Now,
         records: &Bytes,
     ) -> Result<Self, BatchError> {
-        // The handler rejects Zstandard below Produce version 7.
-        let batch = records::single_batch(records, true)?;
+        let batch = records::single_batch(records)?;
         batch.check_produced(&config.produce(now.wall_ms))?;
         Ok(Self { batch, stage: Stage::Started, work: 0 })
     }
@@ -152,9 +151,7 @@ impl Validation {
         let mut records = match std::mem::replace(&mut self.stage, Stage::Started) {
             Stage::Accepted(max_timestamp) => return Ok(Some(at_append(max_timestamp, now))),
             Stage::Started if !budget.admits_batch() => return Ok(None),
-            Stage::Started => {
-                self.batch.check_records_with(&config.produce(now.wall_ms), codecs)?
-            }
+            Stage::Started => self.batch.check_compressed(&config.produce(now.wall_ms), codecs)?,
             Stage::Records(records) => *records,
             Stage::Checked(compression, max_timestamp) => {
                 let rebuild =

@@ -4,6 +4,7 @@
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 
+use super::checks::check_at_once;
 use crate::code::{CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, UNKNOWN_SERVER_ERROR};
 use crate::*;
 
@@ -186,7 +187,7 @@ fn kafkas_compressed_batches_hold_the_same_records() {
         let batch = batch(bytes);
         assert_eq!(lines(&batch), plain, "{name}");
         batch.check_produced(&RULES).unwrap();
-        let checked = batch.check_records(&RULES).unwrap().finish().unwrap();
+        let checked = check_at_once(&batch, &RULES).unwrap();
         assert_eq!(checked.max_timestamp, BASE_TIME + 99_000, "{name}");
         assert_eq!(checked.plain_bytes as usize, RECORDS[0].1.len() - HEADER_BYTES, "{name}");
     }
@@ -403,7 +404,7 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
         let (size, body) = record_of_zeros(BOMB_BYTES);
         let bomb = batch(&one_record(codec.into(), size, &body));
         assert!(bomb.size() < BOMB_BYTES / 200, "{codec}: {}", bomb.size());
-        let mut check = bomb.check_records(&rules).unwrap();
+        let mut check = bomb.check_compressed(&rules, &mut IdleCodecs::default()).unwrap();
         let mut pauses = 0;
         while check.advance(SLICE_BYTES).unwrap().is_none() {
             pauses += 1;
@@ -411,7 +412,7 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
         }
         assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert!(matches!(
-            bomb.check_records(&RULES).unwrap().finish(),
+            check_at_once(&bomb, &RULES),
             Err(BatchError::Record { fault: RecordFault::TooLarge { .. }, .. })
         ));
 
@@ -433,7 +434,7 @@ fn a_compression_bomb_is_scanned_in_slices_with_bounded_memory() {
         assert!(pauses >= BOMB_BYTES / SLICE_BYTES - 1, "{codec}: {pauses}");
         assert_eq!(rebuild.plain_bytes(), check.plain_bytes());
         let rebuilt = rebuild.finish(idle).unwrap();
-        let checked = rebuilt.check_records(&rules).unwrap().finish().unwrap();
+        let checked = check_at_once(&rebuilt, &rules).unwrap();
         assert_eq!(checked.plain_bytes, check.plain_bytes());
     }
 }
@@ -458,7 +459,7 @@ fn the_decompressed_size_limit_is_exact() {
         stream.extend(zstd::encode_all(&vec![0; value % FRAME_BYTES + 1][..], 1).unwrap());
         let bomb = batch(&with_records(header_of_one(Codec::Zstd.into()), &stream));
         let rules = ProduceRules { decompressed_record_bytes_max: usize::MAX, ..RULES };
-        let checked = bomb.check_records(&rules).unwrap().finish();
+        let checked = check_at_once(&bomb, &rules);
         if is_accepted {
             assert_eq!(checked.unwrap().plain_bytes, bytes);
         } else {
@@ -501,9 +502,9 @@ fn validate(name: &str, bytes: &[u8]) -> Result<bool, BatchError> {
         },
         ..RULES
     };
-    let batch = single_batch(&Bytes::copy_from_slice(bytes), true)?;
+    let batch = single_batch(&Bytes::copy_from_slice(bytes))?;
     batch.check_produced(&rules)?;
-    Ok(!batch.check_records(&rules)?.finish()?.offsets_contiguous)
+    Ok(!check_at_once(&batch, &rules)?.offsets_contiguous)
 }
 
 #[test]
@@ -526,8 +527,8 @@ fn stamped_headers_match_kafka() {
     for line in include_str!("../fixtures/stamped.txt").lines() {
         let (name, expected) = line.split_once(' ').unwrap();
         let (_, bytes, _) = accepted.iter().find(|(of, ..)| of == name).unwrap();
-        let batch = single_batch(&Bytes::copy_from_slice(bytes), true).unwrap();
-        let checked = batch.check_records(&RULES).unwrap().finish().unwrap();
+        let batch = single_batch(&Bytes::copy_from_slice(bytes)).unwrap();
+        let checked = check_at_once(&batch, &RULES).unwrap();
         let header = batch.stamp(&Stamp {
             base_offset: Offset(500),
             leader_epoch: LeaderEpoch(3),

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::against_kafka::{RULES, batch, header_of_one, record_of_zeros, with_records};
+use super::checks::{check, check_at_once};
 use crate::codec::{Compressor, Window};
 use crate::idle::KEPT_BYTES_MAX;
 use crate::*;
@@ -69,21 +70,6 @@ prop_compose! {
     }
 }
 
-fn check(
-    batch: &Batch,
-    rules: &ProduceRules,
-    slice: usize,
-    idle: &mut IdleCodecs,
-) -> Result<CheckedRecords, BatchError> {
-    let mut check = batch.check_records_with(rules, idle)?;
-    loop {
-        if let Some(result) = check.advance(slice).transpose() {
-            check.recycle(idle);
-            return result;
-        }
-    }
-}
-
 fn decompress(codec: Codec, stream: &[u8], idle: &mut IdleCodecs) -> Result<Vec<u8>, String> {
     let mut window = Window::reusing(codec, stream.to_vec().into(), idle).unwrap();
     let plain = window.peek(usize::MAX).map(<[u8]>::to_vec).map_err(|error| error.to_string());
@@ -100,12 +86,12 @@ proptest! {
         for (batch, action, budget) in steps {
             let new = &mut IdleCodecs::default();
             match action {
-                0 => {
-                    let mut abandoned = batch.check_records_with(&RULES, idle).unwrap();
+                0 if batch.header().is_compressed() => {
+                    let mut abandoned = batch.check_compressed(&RULES, idle).unwrap();
                     let _ = abandoned.advance(budget);
                     abandoned.recycle(idle);
                 }
-                1 => {
+                0 | 1 => {
                     let check = |decoders| check(&batch, &RULES, usize::MAX, decoders);
                     prop_assert_eq!(check(idle), check(new));
                 }
@@ -125,10 +111,7 @@ proptest! {
         key_required: bool,
     ) {
         let rules = ProduceRules { decompressed_record_bytes_max, key_required, ..RULES };
-        let whole = match batch.header().is_compressed() {
-            true => batch.check_records(&rules).unwrap().finish(),
-            false => batch.check_uncompressed(&rules),
-        };
+        let whole = check_at_once(&batch, &rules);
         prop_assert_eq!(whole, check(&batch, &rules, 1, &mut IdleCodecs::default()));
     }
 }
@@ -184,7 +167,7 @@ fn validation_and_rebuild_pause_within_a_large_block() {
     base::varint::write_varint(size, &mut plain);
     plain.extend(body);
     let batch = batch(&with_records(header_of_one(Compression::Snappy), &snappy_block(&plain)));
-    let mut check = batch.check_records(&RULES).unwrap();
+    let mut check = batch.check_compressed(&RULES, &mut IdleCodecs::default()).unwrap();
     let idle = &mut IdleCodecs::default();
     let mut rebuild = Rebuild::new(&batch, Compression::Lz4, usize::MAX, idle).unwrap();
     assert_eq!((check.advance(1000), rebuild.advance(1000)), (Ok(None), Ok(false)));
@@ -201,7 +184,7 @@ fn a_buffered_record_with_many_headers_is_checked_in_slices() {
     let headers = &vec![RecordHeader { key: b"", value: None }; 10_000];
     builder.append(&NewRecord { timestamp: 0, key: None, value: None, headers });
     let batch = builder.build();
-    let mut check = batch.check_records_with(&RULES, &mut IdleCodecs::default()).unwrap();
+    let mut check = batch.check_compressed(&RULES, &mut IdleCodecs::default()).unwrap();
     let pauses = (0..).take_while(|_| check.advance(1_000).unwrap().is_none()).count();
     assert!(pauses >= 19, "20,000 bytes with {pauses} pauses");
 }

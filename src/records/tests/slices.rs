@@ -84,7 +84,9 @@ fn tiny_records_and_headers_cost_more_than_their_bytes() {
     let headers = &vec![RecordHeader { key: b"", value: None }; 100_000];
     for (count, headers) in [(100_000, &[][..]), (1, headers)] {
         let record = NewRecord { timestamp: RULES.now_ms, headers, ..NewRecord::default() };
-        let mut check = batch_of(Compression::Lz4, count, &record).check_records(&RULES).unwrap();
+        let mut check = batch_of(Compression::Lz4, count, &record)
+            .check_compressed(&RULES, &mut IdleCodecs::default())
+            .unwrap();
         let checked = check.advance(usize::MAX).unwrap().unwrap();
         assert!(check.take_work() as u64 >= checked.plain_bytes + 1_000_000);
     }
