@@ -10,7 +10,8 @@ pub const VOTER_LAG_MS_MAX: i64 = 5_000;
 const EXAMPLES_MAX: usize = 3;
 
 /// Ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Health {
     /// Nothing is wrong.
     Healthy,
@@ -152,11 +153,7 @@ struct Examples {
 impl Health {
     /// The name in lower case.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Degraded => "degraded",
-            Self::Unavailable => "unavailable",
-        }
+        self.into()
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use base::{Offset, SortedMap, TopicId, TopicPartition, Uuid};
 use bytes::Bytes;
 use io_api::{DirectoryEntry, FileEffect, FileOutcome, IoError, IoErrorKind, IoResult, Tuning};
+use strum::{AsRefStr, VariantArray};
 
 use crate::atomic_file::AtomicFile;
 use crate::deleted::{DeletionTime, Removals};
@@ -22,36 +23,26 @@ use loading::Preparation;
 
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-/// One of the checkpoints of a directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// One of the checkpoints of a directory. `as_ref` gives the name of its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, AsRefStr, VariantArray)]
 pub enum CheckpointKind {
-    /// `recovery-point-offset-checkpoint`: recovery checks nothing below it.
+    /// Recovery checks nothing below these offsets.
+    #[strum(serialize = "recovery-point-offset-checkpoint")]
     RecoveryPoint,
-    /// `log-start-offset-checkpoint`: only logs that do not begin at 0.
+    /// The start offsets of the logs that do not begin at 0.
+    #[strum(serialize = "log-start-offset-checkpoint")]
     LogStartOffset,
-    /// `replication-offset-checkpoint`: the high watermarks.
+    /// The high watermarks.
+    #[strum(serialize = "replication-offset-checkpoint")]
     Replication,
-    /// `cleaner-offset-checkpoint`: the first dirty offset of each log that was ever cleaned.
+    /// The first dirty offset of each log that was ever cleaned.
+    #[strum(serialize = "cleaner-offset-checkpoint")]
     Cleaner,
 }
 
 impl CheckpointKind {
     /// Every checkpoint.
-    pub const ALL: [CheckpointKind; 4] = [
-        CheckpointKind::RecoveryPoint,
-        CheckpointKind::LogStartOffset,
-        CheckpointKind::Replication,
-        CheckpointKind::Cleaner,
-    ];
-
-    fn file_name(self) -> &'static str {
-        match self {
-            CheckpointKind::RecoveryPoint => "recovery-point-offset-checkpoint",
-            CheckpointKind::LogStartOffset => "log-start-offset-checkpoint",
-            CheckpointKind::Replication => "replication-offset-checkpoint",
-            CheckpointKind::Cleaner => "cleaner-offset-checkpoint",
-        }
-    }
+    pub const ALL: [Self; 4] = *Self::VARIANTS.as_array().expect("it has every variant");
 }
 
 /// Routes the outcome of an effect. The owner keeps it while the effect is in flight.
@@ -237,7 +228,7 @@ impl Directory {
             self.next.insert(kind, text);
             return;
         }
-        let path = self.path.join(kind.file_name());
+        let path = self.path.join(kind.as_ref());
         let token = DirectoryStep(Step::Checkpoint(kind));
         let file = AtomicFile::replace(path, text, token, out);
         self.writing.insert(kind, file);

@@ -3,80 +3,74 @@
 
 use std::fmt;
 
-macro_rules! cases {
-    ($($(#[$comment:meta])* $case:ident = $name:literal,)*) => {
-        /// A condition that recovery has found. An intact, cleanly closed log has none.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Case { $($(#[$comment])* $case,)* }
+use strum::{IntoStaticStr, VariantArray};
 
-        impl Case {
-            /// Every case, in the order of the page.
-            pub const ALL: &[Self] = &[$(Self::$case,)*];
-
-            /// Its name on the page and in log lines.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$case => $name,)* }
-            }
-        }
-    };
-}
-
-cases! {
+/// A condition that recovery has found, in the order of the page. An intact, cleanly closed log
+/// has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Case {
     /// Temporary or deleted files of an earlier run.
-    Leftover = "leftover",
+    Leftover,
     /// An index without the segment that it belongs to.
-    IndexAlone = "index-alone",
+    IndexAlone,
     /// A compaction that had begun to put its files in place.
-    CompactionInterrupted = "compaction-interrupted",
+    CompactionInterrupted,
     /// Leader epochs that are not readable.
-    EpochsUnreadable = "epochs-unreadable",
+    EpochsUnreadable,
     /// Leader epochs at or above the end of the log.
-    EpochsAboveEnd = "epochs-above-end",
+    EpochsAboveEnd,
     /// No `partition.metadata`.
-    MetadataMissing = "metadata-missing",
+    MetadataMissing,
     /// A segment checkpoint that is torn, or whose leader epochs must be restored.
-    CheckpointUnusable = "checkpoint-unusable",
+    CheckpointUnusable,
     /// A segment checkpoint that describes other files than those beside it.
-    CheckpointMismatch = "checkpoint-mismatch",
+    CheckpointMismatch,
     /// After a crash, a segment that may not be durable.
-    Unflushed = "unflushed",
+    Unflushed,
     /// A segment without its `.index` or `.timeindex`.
-    IndexMissing = "index-missing",
+    IndexMissing,
     /// A `.txnindex` that is not readable.
-    AbortedUnreadable = "txnindex-unreadable",
+    #[strum(serialize = "txnindex-unreadable")]
+    AbortedUnreadable,
     /// After a clean shutdown, a last segment with an invalid end.
-    EndUnreadable = "end-unreadable",
+    EndUnreadable,
     /// A segment that ends within a batch.
-    Torn = "torn",
+    Torn,
     /// An invalid or out-of-order batch.
-    Corrupt = "corrupt",
+    Corrupt,
     /// A corrupt batch in a durable segment of a replicated log, which is kept for its repair.
-    CorruptSealed = "corrupt-sealed",
+    CorruptSealed,
     /// Batches that are missing between two segments.
-    BatchesMissing = "batches-missing",
+    BatchesMissing,
     /// A gap between two segments that no crash explains.
-    Gap = "gap",
+    Gap,
     /// After a clean shutdown, no producer snapshot. The log is not replayed.
-    ProducersUnknown = "producers-unknown",
+    ProducersUnknown,
     /// A snapshot of the producers that is not readable.
-    SnapshotUnreadable = "snapshot-unreadable",
+    SnapshotUnreadable,
     /// No snapshot of the producers at the end, or at a segment that is recovered.
-    SnapshotMissing = "snapshot-missing",
+    SnapshotMissing,
     /// A snapshot of the producers that belongs to no segment and not to the end.
-    SnapshotNeedless = "snapshot-needless",
+    SnapshotNeedless,
     /// A log that ends before its start offset.
-    EndsBeforeStart = "ends-before-start",
+    EndsBeforeStart,
     /// After a clean shutdown, a log that starts above its log start offset.
-    StartMissing = "start-missing",
+    StartMissing,
     /// A log that ends below its recovery point.
-    EndMissing = "end-missing",
+    EndMissing,
     /// A directory without a segment.
-    SegmentMissing = "segment-missing",
+    SegmentMissing,
     /// After a crash, an end that may not be durable.
-    EndUnflushed = "end-unflushed",
+    EndUnflushed,
 }
 
 impl Case {
+    /// Its name on the page and in log lines.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+
     /// Whether it is routine after a crash, or needs no operator's attention.
     pub(crate) fn is_quiet(self) -> bool {
         matches!(
@@ -98,7 +92,7 @@ pub struct Cases(u32);
 impl Cases {
     /// In the order of the page.
     pub fn iter(self) -> impl Iterator<Item = Case> {
-        Case::ALL.iter().copied().filter(move |case| self.contains(*case))
+        Case::VARIANTS.iter().copied().filter(move |case| self.contains(*case))
     }
 
     /// Whether this case applied.

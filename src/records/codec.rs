@@ -9,6 +9,7 @@ use std::io::{self, Read, Write};
 use bytes::Buf;
 use bytes::Bytes;
 use bytes::buf::Reader;
+use strum::{Display, EnumString, FromRepr, IntoStaticStr};
 
 use crate::idle::{IdleCodecs, KEPT_BYTES_MAX};
 use crate::output::{CHUNK_BYTES, Output};
@@ -21,8 +22,24 @@ pub const ZSTD_LEVEL_MAX: i32 = 22;
 /// The zstd level that Kafka's producer uses.
 pub const ZSTD_LEVEL_DEFAULT: i32 = 3;
 
-/// A compression algorithm.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A compression algorithm. The variants are in the order of their ids.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Display,
+    EnumString,
+    FromRepr,
+    IntoStaticStr,
+)]
+#[strum(serialize_all = "lowercase")]
+#[repr(u8)]
 pub enum Codec {
     /// No compression.
     #[default]
@@ -41,47 +58,22 @@ impl Codec {
     /// Parses the codec id of a batch's attributes.
     #[inline]
     pub fn from_id(id: u8) -> Option<Self> {
-        Some(match id {
-            0 => Codec::None,
-            1 => Codec::Gzip,
-            2 => Codec::Snappy,
-            3 => Codec::Lz4,
-            4 => Codec::Zstd,
-            _ => return None,
-        })
+        Self::from_repr(id)
     }
 
     /// The codec id in a batch's attributes.
     pub fn id(self) -> u8 {
-        match self {
-            Codec::None => 0,
-            Codec::Gzip => 1,
-            Codec::Snappy => 2,
-            Codec::Lz4 => 3,
-            Codec::Zstd => 4,
-        }
+        self as u8
     }
 
     /// Parses a `compression.type`: none, gzip, snappy, lz4 or zstd.
     pub fn from_name(name: &str) -> Option<Self> {
-        (0..=4).filter_map(Codec::from_id).find(|codec| codec.name() == name)
+        name.parse().ok()
     }
 
     /// The name in `compression.type`.
     pub fn name(self) -> &'static str {
-        match self {
-            Codec::None => "none",
-            Codec::Gzip => "gzip",
-            Codec::Snappy => "snappy",
-            Codec::Lz4 => "lz4",
-            Codec::Zstd => "zstd",
-        }
-    }
-}
-
-impl fmt::Display for Codec {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name())
+        self.into()
     }
 }
 

@@ -5,23 +5,10 @@ use base::Token;
 /// The ids of request handlers are slab tokens, whose indexes stay below this one.
 const FIRST_INDEX: usize = 1 << 31;
 
-macro_rules! receivers {
-    ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A receiver of replies other than the handler of a client's request. It is encoded in the
-        /// request's id, so it adds nothing to a message. Each accepts only its own type of reply.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum ReplyReceiver {
-            $($(#[$doc])* $name,)*
-        }
-
-        impl ReplyReceiver {
-            /// Every receiver, in the order of the discriminants.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
-        }
-    };
-}
-
-receivers! {
+/// A receiver of replies other than the handler of a client's request. It is encoded in the
+/// request's id, so it adds nothing to a message. Each accepts only its own type of reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
+pub enum ReplyReceiver {
     /// The previous owner of a partition, which has forwarded an append or an operation.
     Forwarded,
     /// The truncations that wait for a checkpoint.
@@ -49,6 +36,9 @@ receivers! {
 }
 
 impl ReplyReceiver {
+    /// Every receiver, in the order of the discriminants.
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
+
     /// The id of a request whose reply goes to this receiver, which chooses `sequence`.
     pub fn id(self, sequence: u32) -> Token {
         Token::from_bits(((FIRST_INDEX as u64 + self as u64) << 32) | u64::from(sequence))

@@ -6,24 +6,19 @@ use base::Offset;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredState {
     /// To be delivered.
-    Available,
+    Available = 0,
     /// Accepted by a consumer.
-    Acknowledged,
+    Acknowledged = 2,
     /// On its way to the dead-letter topic (KIP-1191).
-    Archiving,
+    Archiving = 3,
     /// Given up.
-    Archived,
+    Archived = 4,
 }
 
 impl StoredState {
     /// The `DeliveryState` of the share coordinator's APIs.
     pub fn code(self) -> i8 {
-        match self {
-            Self::Available => 0,
-            Self::Acknowledged => 2,
-            Self::Archiving => 3,
-            Self::Archived => 4,
-        }
+        self as i8
     }
 
     /// An unknown state is available, because a repeated delivery is better than none.

@@ -241,5 +241,5 @@ fn partition_id(topic: &str, topic_id: TopicId, partition: i32) -> PartitionId {
 }
 
 fn state_of(code: i8) -> Result<SegmentState, String> {
-    SegmentState::from_code(code).ok_or_else(|| format!("unknown state {code}"))
+    SegmentState::from_repr(code).ok_or_else(|| format!("unknown state {code}"))
 }

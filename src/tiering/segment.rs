@@ -29,7 +29,8 @@ impl PartitionId {
 }
 
 /// The life cycle of a remote segment, with Kafka's codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
+#[repr(i8)]
 pub enum SegmentState {
     /// Its objects may be incomplete.
     CopyStarted = 0,
@@ -42,12 +43,6 @@ pub enum SegmentState {
 }
 
 impl SegmentState {
-    pub(crate) fn from_code(code: i8) -> Option<Self> {
-        let all =
-            [Self::CopyStarted, Self::CopyFinished, Self::DeleteStarted, Self::DeleteFinished];
-        all.into_iter().find(|state| *state as i8 == code)
-    }
-
     pub(crate) fn may_become(self, next: Self) -> bool {
         use SegmentState::*;
         matches!(

@@ -64,7 +64,7 @@ fn to_value(transaction: &Transaction, has_tags: bool) -> TransactionLogValue {
 
 fn from_value(value: TransactionLogValue) -> Result<Transaction, ReplayError> {
     let status = value.transaction_status;
-    let state = State::from_code(status)
+    let state = State::from_repr(status)
         .filter(|state| !matches!(state, State::Dead | State::PrepareEpochFence))
         .ok_or(ReplayError::InvalidField { field: "transaction status", value: status.into() })?;
     if value.producer_id < 0 || value.producer_epoch < 0 {

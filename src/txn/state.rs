@@ -1,7 +1,10 @@
 //! The states of a transactional id and their transitions.
 
-/// A state, numbered as in `TransactionLogValue`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use strum::{EnumString, FromRepr, IntoStaticStr};
+
+/// A state, named as in Kafka's responses and numbered as in `TransactionLogValue`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, FromRepr, IntoStaticStr)]
+#[repr(i8)]
 pub(crate) enum State {
     /// The producer is initialised and has not started a transaction.
     Empty = 0,
@@ -22,17 +25,6 @@ pub(crate) enum State {
 }
 
 impl State {
-    const ALL: [Self; 8] = [
-        Self::Empty,
-        Self::Ongoing,
-        Self::PrepareCommit,
-        Self::PrepareAbort,
-        Self::CompleteCommit,
-        Self::CompleteAbort,
-        Self::Dead,
-        Self::PrepareEpochFence,
-    ];
-
     /// The transition table. As in Kafka 4.4.0, a transaction without partitions can be aborted but
     /// not committed.
     pub(crate) fn can_become(self, next: Self) -> bool {
@@ -53,25 +45,12 @@ impl State {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    pub(crate) fn from_code(code: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| *state as i8 == code)
-    }
-
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| state.name() == name)
+        name.parse().ok()
     }
 
     /// The name in DescribeTransactions and ListTransactions.
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Ongoing => "Ongoing",
-            Self::PrepareCommit => "PrepareCommit",
-            Self::PrepareAbort => "PrepareAbort",
-            Self::CompleteCommit => "CompleteCommit",
-            Self::CompleteAbort => "CompleteAbort",
-            Self::Dead => "Dead",
-            Self::PrepareEpochFence => "PrepareEpochFence",
-        }
+        self.into()
     }
 }

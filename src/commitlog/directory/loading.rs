@@ -211,7 +211,7 @@ async fn read_checkpoint(
     kind: CheckpointKind,
     found: &mut FoundDirectory,
 ) -> IoResult<()> {
-    let file = path.join(kind.file_name());
+    let file = path.join(kind.as_ref());
     let text = found_text(files.one(text_read(file.clone())).await)?.unwrap_or_default();
     let entries = checkpoint_format::parse_offsets(&text);
     found.has_checkpoints |=

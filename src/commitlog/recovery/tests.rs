@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use strum::VariantArray;
+
 use super::*;
 use crate::tests::harness::{Bench, DIRECTORY, Disk, clean, kafka_log, params};
 use crate::{LogConfig, LogEvent};
@@ -277,7 +279,7 @@ fn every_case_has_its_name_and_leaves_a_log_in_order() {
         let is_left = |case: &Case| matches!(case, Case::Leftover | Case::ProducersUnknown);
         assert!(left.iter().all(is_left), "after {cases:?}: {left:?}");
     }
-    let missing: Vec<_> = Case::ALL.iter().filter(|case| !seen.contains(case)).collect();
+    let missing: Vec<_> = Case::VARIANTS.iter().filter(|case| !seen.contains(case)).collect();
     assert!(missing.is_empty(), "no row for {missing:?}");
 }
 
@@ -345,6 +347,6 @@ fn the_page_has_every_case() {
     let tables = page.split("\n\n").filter(|text| text.starts_with("| case |"));
     let rows = tables.flat_map(|table| table.lines().skip(2));
     let listed: Vec<_> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-    let names: Vec<_> = Case::ALL.iter().map(|case| case.name()).collect();
+    let names: Vec<_> = Case::VARIANTS.iter().map(|case| case.name()).collect();
     assert_eq!(listed, names);
 }
