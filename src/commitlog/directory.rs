@@ -136,7 +136,7 @@ pub struct Renaming {
 }
 
 /// A log directory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Directory {
     path: PathBuf,
     tuning: Tuning,
@@ -179,18 +179,7 @@ impl Directory {
 
     /// A failed directory, which issues no effects and reports no events.
     pub fn offline(path: PathBuf) -> Self {
-        Self {
-            path,
-            tuning: Tuning::DEFAULT,
-            procedure: None,
-            preparation: Preparation::default(),
-            has_journals: false,
-            deleting: SortedMap::new(),
-            removals: Removals::default(),
-            writing: SortedMap::new(),
-            next: SortedMap::new(),
-            has_failed: true,
-        }
+        Self { path, has_failed: true, ..Self::default() }
     }
 
     /// Takes the outcome of one of its effects.

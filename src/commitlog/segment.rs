@@ -6,6 +6,7 @@ use std::path::Path;
 use base::Offset;
 use bytes::Bytes;
 use io_api::{DirectoryEntry, FileEffect, FileRef};
+use smart_default::SmartDefault;
 
 use crate::aborted::{self, AbortedTransaction};
 use crate::batch_positions::BatchPositions;
@@ -14,7 +15,7 @@ use crate::names;
 
 /// A segment's metadata in memory. A node can have hundreds of thousands, so what only the segments
 /// in use need is allocated on demand.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
     log: OnceCell<FileRef>,
@@ -25,14 +26,17 @@ pub(crate) struct Segment {
     pub(crate) offset_entries: u32,
     pub(crate) time_entries: u32,
     /// −1 if no batch has a timestamp.
+    #[default(LazyTimestamp::UNKNOWN)]
     pub(crate) largest_timestamp: LazyTimestamp,
     /// The largest timestamp of the first batch.
+    #[default(LazyTimestamp::UNKNOWN)]
     pub(crate) first_timestamp: LazyTimestamp,
     /// The modification time of the `.log` file.
     pub(crate) modified_ms: i64,
     pub(crate) has_files: bool,
     /// Whether it has a `.txnindex`.
     pub(crate) has_aborted: bool,
+    #[default(EpochCheck::Passed)]
     pub(crate) epoch_check: EpochCheck,
 }
 
@@ -71,20 +75,7 @@ pub(crate) enum EpochCheck {
 
 impl Segment {
     pub(crate) fn empty(base: Offset, now_ms: i64) -> Self {
-        Self {
-            base,
-            log: OnceCell::new(),
-            bytes: 0,
-            positions: None,
-            offset_entries: 0,
-            time_entries: 0,
-            largest_timestamp: LazyTimestamp::UNKNOWN,
-            first_timestamp: LazyTimestamp::UNKNOWN,
-            modified_ms: now_ms,
-            has_files: false,
-            has_aborted: false,
-            epoch_check: EpochCheck::Passed,
-        }
+        Self { base, modified_ms: now_ms, ..Self::default() }
     }
 
     /// Whether its largest timestamp must still be read from its `.timeindex`.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::{ErrorCode, Str, static_str};
+use smart_default::SmartDefault;
 
 use crate::batches::StateBatch;
 
@@ -121,15 +122,18 @@ pub type Response = Result<State, Failure>;
 
 /// The state of a share partition. The default is that of an uninitialized one, and is what
 /// operations other than reads return.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault)]
 pub struct State {
     /// The epoch of the last initialization.
     pub state_epoch: i32,
     /// The epoch of the last leader that read the state. Only summaries report it.
+    #[default(LeaderEpoch(0))]
     pub leader_epoch: LeaderEpoch,
     /// The first offset that may still be delivered; -1 if not yet chosen.
+    #[default(Offset(-1))]
     pub start_offset: Offset,
     /// See [`Write::delivery_complete_count`]. Only summaries report it.
+    #[default(-1)]
     pub delivery_complete_count: i32,
     /// Sorted and disjoint ranges from the start offset on. Only reads report them.
     pub batches: Vec<StateBatch>,
@@ -140,18 +144,6 @@ impl State {
     pub fn progress(&self) -> Option<Offset> {
         let (start, complete) = (self.start_offset.0, self.delivery_complete_count);
         (start >= 0 && complete >= 0).then(|| Offset(start.saturating_add(complete.into())))
-    }
-}
-
-impl Default for State {
-    fn default() -> Self {
-        Self {
-            state_epoch: 0,
-            leader_epoch: LeaderEpoch(0),
-            start_offset: Offset(-1),
-            delivery_complete_count: -1,
-            batches: Vec::new(),
-        }
     }
 }
 

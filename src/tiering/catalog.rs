@@ -25,7 +25,7 @@ const FAILURES_BEFORE_WARNING: u64 = 30;
 /// memory, because a load also holds the segments of other brokers.
 const LOADS_MAX: Tunable = Tunable::new("remote metadata loads", 1, 4);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Catalog {
     metadata_partitions: i32,
     feeds: SortedMap<PartitionIndex, Feed>,
@@ -94,17 +94,7 @@ struct Member {
 
 impl Catalog {
     pub(crate) fn new(metadata_partitions: i32) -> Self {
-        Self {
-            metadata_partitions,
-            feeds: SortedMap::new(),
-            due: SortedSet::new(),
-            queued: VecDeque::new(),
-            loads: 0,
-            snapshots: VecDeque::new(),
-            is_saving: false,
-            scan: None,
-            unsent: SortedMap::new(),
-        }
+        Self { metadata_partitions, ..Self::default() }
     }
 
     pub(crate) fn on_subscriptions(&mut self, shard: ShardId, subscriptions: Subscriptions) {

@@ -31,7 +31,7 @@ const PREPARE_HEADROOM_BYTES: usize = 256;
 type Turn<'a> = coordinator::Turn<'a, TransactionCoordinator>;
 
 /// The state machine of one partition of `__transaction_state`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransactionCoordinator {
     config: Config,
     store: Store,
@@ -57,15 +57,7 @@ enum Task {
 impl TransactionCoordinator {
     /// An empty state machine, ready to replay its partition.
     pub fn new(config: Config) -> Self {
-        Self {
-            config,
-            store: Store::default(),
-            waiting: Waiting::default(),
-            tasks: Timers::default(),
-            completion_retries: SortedSet::new(),
-            has_uncommitted_tail: false,
-            loaded: Position::default(),
-        }
+        Self { config, ..Self::default() }
     }
 
     /// Adds its ids and open transactions to a shard's report. It does not visit the other ids.

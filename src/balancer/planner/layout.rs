@@ -9,13 +9,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, Random, SortedMap, TopicPartition};
+use smart_default::SmartDefault;
 
 use crate::model::{Goals, Load, Refusal};
 
 /// The replicas of one broker that a step sorts.
 const WINDOW_REPLICAS_MAX: usize = 4_096;
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Layout {
     pub(super) goals: Goals,
     pub(super) nodes: Vec<Node>,
@@ -40,6 +41,7 @@ pub(super) struct Layout {
     pub(super) has_shrunk: bool,
     pub(super) changes: usize,
     pub(super) work: Cell<usize>,
+    #[default(Random::new(0))]
     pub(super) random: Random,
     pub(super) refusal: Option<Refusal>,
     pub(super) shortfall: Option<Refusal>,
@@ -121,28 +123,7 @@ impl Node {
 
 impl Layout {
     pub(super) fn new(goals: Goals) -> Self {
-        Self {
-            goals,
-            nodes: Vec::new(),
-            open: Vec::new(),
-            open_racks: Vec::new(),
-            rackless: None,
-            disks: Vec::new(),
-            topics: Vec::new(),
-            parts: Vec::new(),
-            slots: Vec::new(),
-            origins: Vec::new(),
-            required: SortedMap::new(),
-            largest: BinaryHeap::new(),
-            topic_counts: Vec::new(),
-            focused: None,
-            has_shrunk: false,
-            changes: 0,
-            work: Cell::new(0),
-            random: Random::new(0),
-            refusal: None,
-            shortfall: None,
-        }
+        Self { goals, ..Self::default() }
     }
 
     pub(super) fn charge(&self, work: usize) {

@@ -24,7 +24,7 @@ const FETCH_BYTES_MAX: i32 = 1 << 20;
 const FETCH_WAIT_MS: i32 = 200;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RepairFetch {
     pub(super) wanted: Range<Offset>,
     /// The one replica that counts, or `None` for all replicas of the partition.
@@ -67,8 +67,9 @@ pub(super) struct Absence {
 }
 
 /// A response without records can leave open what the replica has. A second Fetch settles that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 enum Question {
+    #[default]
     Records,
     /// The offset was out of range. The response for the end of the range has the log start.
     LogStart,
@@ -99,18 +100,7 @@ impl RepairFetch {
 
     /// Asks only this replica.
     pub(super) fn of_one(wanted: Range<Offset>, replica: NodeId) -> Self {
-        Self {
-            wanted,
-            only: Some(replica),
-            unasked: vec![replica],
-            question: Question::Records,
-            request: None,
-            response: None,
-            answers: SortedMap::new(),
-            fullest: None,
-            has_remote_copy: false,
-            was_deleted: false,
-        }
+        Self { wanted, only: Some(replica), unasked: vec![replica], ..Self::default() }
     }
 
     /// Returns a response that it has not asked for.

@@ -57,7 +57,7 @@ impl JournalBlock {
 }
 
 /// A journal, with at most one effect in flight. Its first block creates the file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Journal {
     directory: PathBuf,
     file: Option<FileRef>,
@@ -80,20 +80,8 @@ pub struct Journal {
 impl Journal {
     /// `capacity_max` is rounded up to whole pages.
     pub fn new(log_directory: &Path, capacity_max: u64) -> Self {
-        Self {
-            directory: log_directory.into(),
-            file: None,
-            is_name_durable: false,
-            capacity_max,
-            capacity: first_capacity(capacity_max),
-            length: 0,
-            lap_start: 0,
-            lap_started_at: Instant::ZERO,
-            head: 0,
-            tail: 0,
-            block: Block::default(),
-            is_busy: false,
-        }
+        let capacity = first_capacity(capacity_max);
+        Self { directory: log_directory.into(), capacity_max, capacity, ..Self::default() }
     }
 
     /// Whether it has entries to write, and no effect in flight.

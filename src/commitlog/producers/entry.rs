@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes};
 use records::{
     BatchHeader, EndTransaction, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence, increment_sequence,
 };
+use smart_default::SmartDefault;
 
 /// The batches cached per producer: as many as a client may have in flight.
 const BATCHES_MAX: usize = 5;
@@ -103,35 +104,25 @@ pub(super) enum Before {
 }
 
 /// An active producer in memory: 160 bytes, whatever it does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault)]
 pub(super) struct Entry {
     /// The first `count` are valid, oldest first.
     batches: [Span; BATCHES_MAX],
+    #[default(NO_TIMESTAMP)]
     last_timestamp: i64,
     /// This node's wall clock when it appended the last batch or marker, or an upper bound of that.
+    #[default(UNKNOWN_WRITE_TIME)]
     pub(super) written_ms: i64,
     /// −1 for none.
+    #[default(-1)]
     transaction_start: i64,
+    #[default(NO_COORDINATOR_EPOCH)]
     coordinator_epoch: i32,
+    #[default(ProducerEpoch::NONE)]
     epoch: ProducerEpoch,
     count: u8,
     /// Whether it has written more than markers. No file records this for its earlier epochs.
     pub(super) is_writer: bool,
-}
-
-impl Default for Entry {
-    fn default() -> Self {
-        Self {
-            batches: [Span::default(); BATCHES_MAX],
-            last_timestamp: NO_TIMESTAMP,
-            written_ms: UNKNOWN_WRITE_TIME,
-            transaction_start: -1,
-            coordinator_epoch: NO_COORDINATOR_EPOCH,
-            epoch: ProducerEpoch::NONE,
-            count: 0,
-            is_writer: false,
-        }
-    }
 }
 
 impl Span {

@@ -14,7 +14,7 @@ use crate::step::FoundTimestamp;
 #[derive(Clone, Debug, Default)]
 pub struct LookupPin(Arc<()>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PositionCache {
     /// A result without a pin may be dropped once this many others have been added since its use.
     lifetime: u64,
@@ -58,16 +58,7 @@ impl LookupPin {
 
 impl PositionCache {
     pub(super) fn new(lifetime: usize) -> Self {
-        Self {
-            lifetime: lifetime as u64,
-            results: Map::default(),
-            added: 0,
-            sweep_at: lifetime,
-            block: Vec::new(),
-            block_segment: Offset(0),
-            block_start: 0,
-            record: None,
-        }
+        Self { lifetime: lifetime as u64, sweep_at: lifetime, ..Self::default() }
     }
 
     pub(super) fn clear(&mut self) {

@@ -34,7 +34,7 @@ pub(crate) const EXCLUSION: Duration = Duration::from_secs(1);
 /// A higher level would fill the idle shards with steps of several milliseconds.
 const ZSTD_LEVEL_MAX: i32 = 9;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Delegator {
     /// The shards that may get batches, least recently used first. Empty unless this one is busy.
     workers: VecDeque<ShardId>,
@@ -82,18 +82,7 @@ impl Jobs {
 
 impl Delegator {
     pub(crate) fn new(tuning: Tuning) -> Self {
-        Self {
-            workers: VecDeque::new(),
-            latest: None,
-            excluded_until: SortedMap::new(),
-            waiting: SortedSet::new(),
-            resume_at: None,
-            waiting_since: Instant::ZERO,
-            waited: Duration::ZERO,
-            sampled_at: Instant::ZERO,
-            counts: Delegations::default(),
-            tuning,
-        }
+        Self { tuning, ..Self::default() }
     }
 
     /// Takes the shard's recent load without its work for others, and chooses the workers. Returns
