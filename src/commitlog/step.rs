@@ -90,15 +90,8 @@ pub struct Ticket(pub(crate) Token);
 /// An event that a log reports to its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The log serves appends and reads.
-    Opened {
-        /// The first offset that can be read.
-        log_start_offset: Offset,
-        /// The offset of the next record.
-        end_offset: Offset,
-        /// The recovery cases that applied.
-        cases: Cases,
-    },
+    /// The log serves appends and reads, after a recovery in which these cases applied.
+    Opened(Cases),
     /// The batches below `end_offset` are written, and visible to readers.
     Written {
         /// The written end offset.
@@ -145,15 +138,9 @@ pub enum LogEvent {
     /// A truncation has removed committed records, and waits for [`crate::Log::finish_truncation`].
     CommittedRemoved,
     /// [`crate::Log::truncate_to`] is done.
-    Truncated {
-        /// The end of the log.
-        end_offset: Offset,
-    },
+    Truncated,
     /// Retention has raised the log start offset.
-    LogStartAdvanced {
-        /// The first offset that can be read.
-        log_start_offset: Offset,
-    },
+    LogStartAdvanced,
     /// A call that returned [`crate::NextSegment::Loading`] can be repeated.
     SegmentPrepared,
     /// The owner queues this itself, when the log has due checks or damage.

@@ -74,9 +74,8 @@ fn one_turn_with_many_rolls_makes_the_same_files() {
 #[test]
 fn a_log_closed_by_kafka_opens_unchanged() {
     let bench = Bench::open(fixture(), fixture_config(), clean());
-    let (log_start_offset, cases) = (Offset(0), Cases::default());
-    let opened = LogEvent::Opened { log_start_offset, end_offset: FIXTURE_END, cases };
-    assert_eq!(bench.events, [opened]);
+    assert_eq!(bench.events, [LogEvent::Opened(Cases::default())]);
+    assert_eq!((bench.log.log_start_offset(), bench.log.end_offset()), (Offset(0), FIXTURE_END));
     assert_eq!(bench.log.flushed_end_offset(), FIXTURE_END);
     assert_eq!(bench.log.latest_leader_epoch(), Some(LeaderEpoch(0)));
     assert_eq!(bench.disk.count("write"), 0);
@@ -858,8 +857,8 @@ fn retention_by_size_and_by_age() {
     bench.log.apply_retention(bench.now, FIXTURE_END, &mut bench.out, &mut bench.events);
     bench.run();
     assert!((60_000..75_000).contains(&bench.log.size_bytes()), "{}", bench.log.size_bytes());
-    let start = bench.log.log_start_offset();
-    assert_eq!(bench.events.last(), Some(&LogEvent::LogStartAdvanced { log_start_offset: start }));
+    assert!(bench.log.log_start_offset() > Offset(66));
+    assert_eq!(bench.events.last(), Some(&LogEvent::LogStartAdvanced));
 
     let config = LogConfig { retention_ms: Some(1000), ..fixture_config() };
     let mut bench = Bench::open(fixture(), config, clean());
@@ -886,7 +885,8 @@ fn truncation_works_at_every_batch() {
         bench.append(5, 100, 0).expect("there is room");
         bench.log.truncate_to(bench.now, offset, &mut bench.out, &mut bench.events);
         bench.run();
-        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: offset }));
+        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated));
+        assert_eq!(bench.log.end_offset(), offset);
         assert_eq!(bench.consume(Offset(0), offset, 1 << 20), batches[..kept]);
         for batch in &batches[kept..] {
             bench.log.append(bench.now, &[appended(batch)]).expect("there is room");
@@ -910,7 +910,8 @@ fn truncation_inside_the_first_batch_removes_it() {
         bench.log.truncate_to(bench.now, Offset(3), &mut bench.out, &mut bench.events);
         bench.run();
         let end_offset = Offset(end);
-        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset }));
+        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated));
+        assert_eq!(bench.log.end_offset(), end_offset);
         assert_eq!((bench.log.log_start_offset(), bench.log.size_bytes()), (start, 0));
         bench.append(1, 10, 0).expect("it continues");
         bench.run();
@@ -924,7 +925,8 @@ fn full_truncation_restarts_at_any_offset() {
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
         bench.log.truncate_fully_and_start_at(bench.now, offset, &mut bench.out, &mut bench.events);
         bench.run();
-        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: offset }));
+        assert_eq!(bench.events.last(), Some(&LogEvent::Truncated));
+        assert_eq!(bench.log.end_offset(), offset);
         let log = &bench.log;
         let (start, size, epoch) =
             (log.log_start_offset(), log.size_bytes(), log.latest_leader_epoch());
@@ -948,7 +950,8 @@ fn truncation_at_the_log_end_drops_an_empty_epoch() {
     bench.run();
     bench.log.truncate_to(bench.now, Offset(3), &mut bench.out, &mut bench.events);
     bench.run();
-    assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: Offset(3) }));
+    assert_eq!(bench.events.last(), Some(&LogEvent::Truncated));
+    assert_eq!(bench.log.end_offset(), Offset(3));
     assert_eq!(bench.log.latest_leader_epoch(), epoch);
 }
 

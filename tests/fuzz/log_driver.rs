@@ -96,8 +96,10 @@ impl LogDriver {
         for event in events {
             let (mut out, mut more) = (Vec::new(), Vec::new());
             match event {
-                LogEvent::Opened { log_start_offset, end_offset, cases } => {
-                    self.report.borrow_mut().opened = Some((log_start_offset, end_offset, cases));
+                LogEvent::Opened(cases) => {
+                    let log = self.log.as_ref().expect("the log exists");
+                    let opened = (log.log_start_offset(), log.end_offset(), cases);
+                    self.report.borrow_mut().opened = Some(opened);
                     self.advance(now, &mut out, &mut more, effects);
                 }
                 LogEvent::Written { .. } => self.advance(now, &mut out, &mut more, effects),

@@ -682,7 +682,7 @@ impl LogManager {
         let (partition, directory) = (log.partition(), log.directory());
         match event {
             LogEvent::Written { .. } | LogEvent::Synced { .. } => return Some(LogUpdate::Flushed),
-            LogEvent::Opened { cases, .. } => self.on_opened(cx, token, cases),
+            LogEvent::Opened(cases) => self.on_opened(cx, token, cases),
             LogEvent::RolledBack { from, cause, .. } => {
                 if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
                     tracing::warn!(%partition, %cause, suppressed, "disk full, rejecting appends");
@@ -698,7 +698,7 @@ impl LogManager {
                 return Some(LogUpdate::Searched(ticket, Err(search_error(is_corrupt))));
             }
             LogEvent::SegmentPrepared => return Some(LogUpdate::SegmentPrepared),
-            LogEvent::Truncated { .. } if log.is_truncating() => {
+            LogEvent::Truncated if log.is_truncating() => {
                 self.logs[token].on_truncated();
                 self.logs.set_loading(token, false);
                 return Some(LogUpdate::Truncated);
@@ -735,8 +735,8 @@ impl LogManager {
                 self.unclean_directories.insert(directory);
                 self.take_offline(cx, token);
             }
-            LogEvent::LogStartAdvanced { .. } => return Some(LogUpdate::StartMoved),
-            LogEvent::Truncated { .. } => {}
+            LogEvent::LogStartAdvanced => return Some(LogUpdate::StartMoved),
+            LogEvent::Truncated => {}
         }
         None
     }

@@ -508,9 +508,8 @@ fn disturb(bench: &mut Bench, model: &mut Model, meanwhile: Meanwhile) {
             bench.log.truncate_to(now, Offset(24), out, events);
             bench.run();
             // Where nothing stayed right below, the log ends earlier.
-            let end_offset = bench.log.end_offset();
-            assert!(end_offset <= Offset(24));
-            assert!(bench.events.contains(&LogEvent::Truncated { end_offset }));
+            assert!(bench.log.end_offset() <= Offset(24));
+            assert!(bench.events.contains(&LogEvent::Truncated));
             assert!(bench.log.first_dirty_offset() <= Some(Offset(24)));
             // The records that superseded them are truncated. Only followers do that, and fetch
             // them again.

@@ -165,7 +165,7 @@ impl Log {
         let reached = ends.take_while(|end| *end <= up_to).last();
         let new_start = reached.map(|end| end.min(self.sealer.sealed_end(&self.segments)));
         if let Some(log_start_offset) = new_start.filter(|it| *it > self.log_start_offset()) {
-            events.push(LogEvent::LogStartAdvanced { log_start_offset });
+            events.push(LogEvent::LogStartAdvanced);
             self.raise_log_start(now, log_start_offset, out);
         }
         reached > Some(self.log_start_offset())

@@ -164,11 +164,7 @@ impl Log {
         }
         self.load_findings(&recovered.findings);
         self.apply_tiering_config();
-        let log_start_offset = self.log_start_offset();
-        match is_reload {
-            true => LogEvent::Truncated { end_offset },
-            false => LogEvent::Opened { log_start_offset, end_offset, cases },
-        }
+        if is_reload { LogEvent::Truncated } else { LogEvent::Opened(cases) }
     }
 
     /// A producer has last written no later than the segment with its last record was modified.
@@ -270,7 +266,7 @@ impl Log {
             // An epoch without records may start here.
             self.epochs.truncate_from_end(target.offset);
             self.write_epochs(now, out);
-            events.push(LogEvent::Truncated { end_offset: self.end_offset() });
+            events.push(LogEvent::Truncated);
         } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
             if self.invalidate_entries(self.segments.active().base, out)
                 && self.invalidate_checkpoints(plan, out)

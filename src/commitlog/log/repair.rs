@@ -232,7 +232,7 @@ impl Log {
         if has_advanced {
             lost_starts.insert(from);
             self.integrity.lost_starts = lost_starts;
-            events.push(LogEvent::LogStartAdvanced { log_start_offset: to });
+            events.push(LogEvent::LogStartAdvanced);
         }
         has_advanced
     }

@@ -40,8 +40,8 @@ fn last_batch(log: &[u8]) -> usize {
 
 fn opened(bench: &Bench) -> (Vec<Case>, Offset, Offset) {
     match &bench.events[..] {
-        [LogEvent::Opened { log_start_offset, end_offset, cases }] => {
-            (cases.iter().collect(), *log_start_offset, *end_offset)
+        [LogEvent::Opened(cases)] => {
+            (cases.iter().collect(), bench.log.log_start_offset(), bench.log.end_offset())
         }
         other => panic!("{other:?}"),
     }

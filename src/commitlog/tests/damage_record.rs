@@ -168,7 +168,8 @@ fn recover_corrupt(mut bench: Bench, config: LogConfig, found: Checkpoints) -> B
 #[test]
 fn recovery_keeps_a_corrupt_sealed_segment_for_its_repair() {
     let bench = recover_corrupt(healthy(), config(), crashed());
-    let [.., LogEvent::Opened { cases, end_offset: END, .. }] = bench.events[..] else { panic!() };
+    let [.., LogEvent::Opened(cases)] = bench.events[..] else { panic!() };
+    assert_eq!(bench.log.end_offset(), END);
     assert!(cases.contains(Case::CorruptSealed) && !cases.contains(Case::Corrupt));
     let mut bench = Bench::open(bench.close(), config(), clean());
     assert_eq!(bench.log.damaged_range(0), Some(Offset(8)..Offset(12)));
@@ -177,7 +178,7 @@ fn recovery_keeps_a_corrupt_sealed_segment_for_its_repair() {
     repair(&mut bench, &mut healthy());
     assert_eq!(content(&bench), content(&healthy())[..14]);
     let bench = Bench::open(bench.close(), config(), clean());
-    let [LogEvent::Opened { cases, .. }] = bench.events[..] else { panic!("{:?}", bench.events) };
+    let [LogEvent::Opened(cases)] = bench.events[..] else { panic!("{:?}", bench.events) };
     assert_eq!(Vec::from_iter(cases.iter()), [Case::Leftover]);
 }
 

@@ -77,7 +77,8 @@ fn an_earlier_retry_timer_does_not_restart_the_reload_after_a_truncation() {
         bench.log.truncate_to(bench.now, Offset(2), &mut bench.out, &mut bench.events);
         (0..effects_before_timer).for_each(|_| bench.run_some(1));
         bench.run_timer();
-        assert!(bench.events.contains(&LogEvent::Truncated { end_offset: Offset(2) }));
+        assert!(bench.events.contains(&LogEvent::Truncated));
+        assert_eq!(bench.log.end_offset(), Offset(2));
         assert_eq!(bench.consume(Offset(0), Offset(2), 1_000).len(), 2);
     }
 }
@@ -105,8 +106,8 @@ fn a_truncation_survives_each_step_that_a_full_disk_refuses() {
             while bench.log.waits_for_space() {
                 bench.run_timer();
             }
-            let truncated = LogEvent::Truncated { end_offset: Offset(offset) };
-            assert!(bench.events.contains(&truncated), "{case}");
+            assert!(bench.events.contains(&LogEvent::Truncated), "{case}");
+            assert_eq!(bench.log.end_offset(), Offset(offset), "{case}");
             let kept = if is_full { 0 } else { offset as usize };
             assert_eq!(bench.disk.batches().len(), kept, "{case}");
         }

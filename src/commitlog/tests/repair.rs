@@ -383,7 +383,7 @@ fn recovery_does_not_take_a_flipped_length_for_a_torn_write() {
             let file = bench.disk.files.get_mut(&Bench::path(&format!("{:020}.log", 24))).unwrap();
             file.truncate(file.len() - lost);
             let events = Bench::open(bench.disk, config(), Checkpoints::default()).events;
-            let [LogEvent::Opened { cases, .. }, ..] = events[..] else { panic!("{events:?}") };
+            let [LogEvent::Opened(cases), ..] = events[..] else { panic!("{events:?}") };
             assert!(cases.contains(case), "{cases:?} for byte {byte} of batch {batch}");
         }
     }

@@ -14,7 +14,7 @@ fn append_at(bench: &mut Bench, offset: i64, timestamp: i64) {
 }
 
 fn cases(bench: &Bench) -> Cases {
-    let [LogEvent::Opened { cases, .. }] = bench.events[..] else { panic!("{:?}", bench.events) };
+    let [LogEvent::Opened(cases)] = bench.events[..] else { panic!("{:?}", bench.events) };
     cases
 }
 

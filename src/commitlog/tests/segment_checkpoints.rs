@@ -67,7 +67,8 @@ fn truncate(bench: &mut Bench, offset: i64) {
 fn assert_equals_full_scan(disk: &Disk, config: &LogConfig, batches: &[Batch]) {
     let [resumed, scanned] = [disk.clone(), without_checkpoints(disk.clone())].map(|disk| {
         let mut bench = Bench::open(disk, config.clone(), Checkpoints::default());
-        let LogEvent::Opened { cases, end_offset, .. } = bench.events[0] else { panic!() };
+        let LogEvent::Opened(cases) = bench.events[0] else { panic!() };
+        let end_offset = bench.log.end_offset();
         assert!(!cases.contains(Case::CheckpointMismatch));
         // The batches from before a restart are remembered only for some minutes, and a scan
         // cannot know when the restarts were.

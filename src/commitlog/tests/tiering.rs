@@ -494,7 +494,8 @@ fn a_restart_is_complete_or_absent_after_a_crash() {
     let mut bench = Bench::open(filled(COPYING, 6).close(), config(COPYING), clean());
     bench.log.restart_at(bench.now, point_at(0, 12), &mut bench.out, &mut bench.events);
     assert_eq!(crash_at_every_step(&mut bench), [[0, 0, 6], [0, 0, 4], [0, 0, 0], [0, 12, 12]]);
-    assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: Offset(12) }));
+    assert_eq!(bench.events.last(), Some(&LogEvent::Truncated));
+    assert_eq!(bench.log.end_offset(), Offset(12));
     assert_eq!(bench.log.first_unstable_offset(Offset(12)), Some(Offset(10)));
     assert_complete(bench);
 }

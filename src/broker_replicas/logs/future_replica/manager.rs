@@ -592,7 +592,7 @@ impl FutureReplicas {
         let (pair, partition) = (LogPair { source, future }, logs[future].partition());
         let Move { stage, target, .. } = *self.state(source);
         match event {
-            LogEvent::Opened { .. } => {
+            LogEvent::Opened(_) => {
                 logs[future].on_opened();
                 logs[future].forget_lost_end();
             }
@@ -604,7 +604,7 @@ impl FutureReplicas {
                     self.events.push_back((source, MoveEvent::AckLimitRaised));
                 }
             }
-            LogEvent::Truncated { .. } if stage == Stage::Truncating => {
+            LogEvent::Truncated if stage == Stage::Truncating => {
                 self.copier.start(pair, cx.setup.tuning);
                 self.state(source).stage = Stage::Copying;
             }

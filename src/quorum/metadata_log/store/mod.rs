@@ -795,8 +795,8 @@ impl Store {
         self.submit_log_effects(effects);
         for event in std::mem::take(&mut self.log_events) {
             match event {
-                LogEvent::Opened { .. } => self.on_opened(now, effects),
-                LogEvent::Truncated { .. } => self.on_truncated(now, effects),
+                LogEvent::Opened(_) => self.on_opened(now, effects),
+                LogEvent::Truncated => self.on_truncated(now, effects),
                 LogEvent::Synced { end_offset } => {
                     self.wait = None;
                     self.io.emit(StoreEvent::Synced(end_offset));
