@@ -49,7 +49,7 @@ pub(super) struct Subscriptions {
     unchecked_passes: u32,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Subscription {
     /// See [`Watcher::index`].
     index: u32,
@@ -74,7 +74,7 @@ struct Subscription {
 }
 
 /// What the home shard expects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 enum State {
     /// The reply to a request.
     Requested { by: Requester, bytes_min: u32, is_shared: bool, until: Instant },
@@ -85,6 +85,7 @@ enum State {
     /// [`Reply::SessionChanged`] at the next change. Only it knows what it has sent since.
     Announcing,
     /// No update is due, because the home shard will send its next fetch to this owner.
+    #[default]
     Reported,
 }
 
@@ -118,7 +119,10 @@ impl Subscriptions {
             ..
         } = fetch;
         let id = SubscriptionId { home: by.shard, session };
-        let subscription = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
+        let subscription = self.all.get_or_insert_with(id, || Subscription {
+            mode: mode.clone(),
+            ..Subscription::default()
+        });
         subscription.fail_request(cx);
         subscription.state = match by.id {
             Token::NONE => State::Quiet,
@@ -478,23 +482,6 @@ fn locate<'a>(
 }
 
 impl Subscription {
-    fn new(mode: FetchMode) -> Self {
-        Self {
-            index: 0,
-            mode,
-            entries: RecentMap::default(),
-            active: Vec::new(),
-            lookups: Lookups::default(),
-            count: None,
-            state: State::Reported,
-            is_woken: false,
-            stays_open: false,
-            has_arrival: false,
-            fetched_at: Instant::ZERO,
-            record_all_at: Instant::ZERO,
-        }
-    }
-
     fn requester(&self) -> Option<Requester> {
         match self.state {
             State::Requested { by, .. } => Some(by),
