@@ -127,7 +127,6 @@ pub struct State {
     /// The epoch of the last initialization.
     pub state_epoch: i32,
     /// The epoch of the last leader that read the state. Only summaries report it.
-    #[default(LeaderEpoch(0))]
     pub leader_epoch: LeaderEpoch,
     /// The first offset that may still be delivered; -1 if not yet chosen.
     #[default(Offset(-1))]
