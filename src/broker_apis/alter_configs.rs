@@ -33,7 +33,7 @@ pub(crate) const INCREMENTAL: Api = Api {
 const TLS_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request that alters the configuration of resources.
-trait AlterRequest: network::ErrorCodes<Response: Default> + 'static {
+trait AlterRequest: protocol::Request<Response: Default> + 'static {
     /// The result of one resource.
     type Result;
 

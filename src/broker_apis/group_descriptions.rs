@@ -4,8 +4,7 @@ use acl::{Operation, Resource};
 use base::SortedSet;
 use broker_shard::handlers::exchange::Exchange;
 use group::GroupRequest;
-use network::ErrorCodes;
-use protocol::{ErrorCode, Str, static_str};
+use protocol::{ErrorCode, Request, Str, static_str};
 use shard_messages::typed::TypedRequest;
 
 use crate::group_lists::{Details, GroupSlices};
@@ -13,7 +12,7 @@ use crate::group_routing::{GroupRoute, send_all};
 
 /// The description of one group in a response.
 pub(crate) trait Description: Sized + 'static {
-    type Api: ErrorCodes;
+    type Api: Request;
 
     fn request(id: Str) -> impl TypedRequest<GroupRequest, Reply = Self>;
 

@@ -8,11 +8,11 @@ use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
 use metadata::Image;
-use network::{ErrorCodes, RequestError, descriptor};
+use network::{RequestError, descriptor};
 use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use protocol::{
     DecodeError, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
-    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest,
+    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest, Request,
     RequestFrame,
 };
 
@@ -61,7 +61,7 @@ fn list_config_resources(
 }
 
 /// Responds from the image alone. `stored` counts the image's entries that `respond` may visit.
-pub(crate) fn query<R: ErrorCodes>(
+pub(crate) fn query<R: Request>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
     request: R,

@@ -9,8 +9,8 @@ use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
 use io_api::Tunable;
-use network::{ErrorCodes, RequestContext};
-use protocol::{EncodeError, Encoded, Writer, encode_response};
+use network::RequestContext;
+use protocol::{EncodeError, Encoded, Request, Writer, encode_response};
 use shard_messages::typed::NoRequest;
 
 use crate::slices::{EmptyFrame, LENGTH_PREFIX_BYTES};
@@ -74,7 +74,7 @@ pub(crate) fn fits_one_turn(exchange: &Exchange<'_>, rows: usize) -> bool {
 }
 
 /// Responds with those entries of `response` that are visible. They have no error codes.
-pub(crate) fn respond_filtered<R: ErrorCodes, T: Structure + 'static>(
+pub(crate) fn respond_filtered<R: Request, T: Structure + 'static>(
     exchange: &mut Exchange<'_>,
     mut response: R::Response,
     array: Array<R::Response, T>,
@@ -94,7 +94,7 @@ pub(crate) fn respond_filtered<R: ErrorCodes, T: Structure + 'static>(
 
 /// Responds with `response`, whose `array` is empty so far. `fill` writes the next entries, counts
 /// their error codes, and returns true after the last.
-pub(crate) fn respond<R: ErrorCodes, T: Default>(
+pub(crate) fn respond<R: Request, T: Default>(
     exchange: &mut Exchange<'_>,
     response: R::Response,
     array: Array<R::Response, T>,

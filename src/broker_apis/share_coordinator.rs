@@ -11,7 +11,7 @@ use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::{Route, fan_out};
 use broker_shard::handlers::stages::next_stage;
 use io_api::Tunable;
-use network::{ErrorCodes, RequestError, descriptor};
+use network::{RequestError, descriptor};
 use protocol::{
     DecodeError, DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
@@ -43,7 +43,7 @@ pub(crate) const WRITE: Api = api!(WriteShareGroupStateRequest);
 pub(crate) const DELETE: Api = api!(DeleteShareGroupStateRequest);
 pub(crate) const SUMMARY: Api = api!(ReadShareGroupStateSummaryRequest);
 
-fn handle<R: StateApi + ErrorCodes>(
+fn handle<R: StateApi>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {

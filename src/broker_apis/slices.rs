@@ -9,8 +9,8 @@ use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
 use io_api::{Part, Tunable};
-use network::{ErrorCodes, RequestContext};
-use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
+use network::RequestContext;
+use protocol::{EncodeError, Encoded, Reader, Request, Writer, encode_response};
 use shard_messages::typed::NoRequest;
 
 /// The usual length of a slice.
@@ -44,7 +44,7 @@ impl<T: 'static, S: 'static> Slices<T, S> {
     }
 
     /// Takes the response to the current slice, and sends all results after the last.
-    pub(crate) fn respond<R: ErrorCodes<Response: Default>>(
+    pub(crate) fn respond<R: Request<Response: Default>>(
         self: Box<Self>,
         exchange: &mut Exchange<'_>,
         response: R::Response,

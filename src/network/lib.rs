@@ -47,7 +47,7 @@ pub use client_stats::{
 };
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};
-pub use error_codes::{ErrorCodes, ErrorTally};
+pub use error_codes::ErrorTally;
 pub use frames::{FrameError, Frames};
 pub use gate::{ConnectionGate, LISTENERS_END};
 pub use hosts::HOST_LOOKUP;

@@ -19,6 +19,9 @@ pub trait Request: Message {
     const API_KEY: ApiKey;
     /// The response message.
     type Response: Message;
+
+    /// Visits every error code of a response, including `NONE` (`AbstractResponse.errorCounts`).
+    fn visit_error_codes(response: &Self::Response, visit: &mut impl FnMut(crate::ErrorCode));
 }
 
 struct Facts {

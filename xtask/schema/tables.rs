@@ -1,11 +1,13 @@
 use std::fmt::Write;
 
-use crate::model::{Kind, Schema, SchemaFile};
-use crate::names::camel;
+use crate::code::is_error_code;
+use crate::model::{Field, Kind, Schema, SchemaFile, Structure};
+use crate::names::{camel, snake};
 
-/// Generates `ApiKey`, its table and the `Request` implementations.
+/// Generates `ApiKey`, its table, the `Request` implementations and the macro `every_request`.
 pub fn generate_api_keys(files: &[SchemaFile]) -> String {
     let (mut variants, mut rows, mut links) = (String::new(), String::new(), String::new());
+    let mut paths = String::new();
     for (key, schema) in requests(files) {
         let name = schema.name().strip_suffix("Request").unwrap_or(schema.name());
         let _ = writeln!(variants, "/// `{}`, {key}.\n{name} = {key},", schema.name());
@@ -25,12 +27,17 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
             schema.unstable,
             listeners.join(", ")
         );
-        if !schema.versions.is_empty() {
+        if let Some(response) = response(files, key).filter(|_| !schema.versions.is_empty()) {
+            let visits = visit_error_codes(&response.structure.fields, &response.structures());
+            let _ = write!(paths, "$crate::{name}Request, ");
             let _ = writeln!(
                 links,
                 "impl Request for {name}Request {{
                     const API_KEY: ApiKey = ApiKey::{name};
                     type Response = {name}Response;
+                    fn visit_error_codes(
+                        it: &Self::Response, visit: &mut impl FnMut(crate::ErrorCode),
+                    ) {{ {visits} }}
                 }}"
             );
         }
@@ -42,7 +49,10 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
         #[repr(i16)]
         pub enum ApiKey {{ {variants} }}
         static FACTS: &[Facts] = &[ {rows} ];
-        {links}"
+        {links}
+        /// Calls the macro `$callback` with the paths of all requests.
+        #[macro_export]
+        macro_rules! every_request {{ ($callback:ident) => {{ $callback! {{ {paths} }} }}; }}"
     )
 }
 
@@ -72,6 +82,23 @@ pub fn generate_errors(text: &str) -> Result<String, String> {
     ))
 }
 
+/// Statements that visit the error codes of `it`, which has these fields. Its own codes come first.
+fn visit_error_codes(fields: &[Field], structures: &[Structure]) -> String {
+    let (mut own, mut nested) = (String::new(), String::new());
+    for field in fields {
+        let name = snake(&field.name);
+        if is_error_code(field) {
+            let _ = writeln!(own, "visit(it.{name});");
+        } else if let Some(of) = structures.iter().find(|it| field.structure() == Some(&it.name)) {
+            let visits = visit_error_codes(&of.fields, structures);
+            if !visits.is_empty() {
+                let _ = writeln!(nested, "for it in &it.{name} {{ {visits} }}");
+            }
+        }
+    }
+    own + &nested
+}
+
 /// Generates a function that sets the throttle time of responses that do not start with it.
 fn generate_reencode_throttled(files: &[SchemaFile]) -> String {
     let mut arms = String::new();
@@ -79,7 +106,7 @@ fn generate_reencode_throttled(files: &[SchemaFile]) -> String {
         let mut later_fields = schema.structure.fields.iter().skip(1);
         if schema.kind == Kind::Response
             && !schema.versions.is_empty()
-            && later_fields.any(|it| crate::names::snake(&it.name) == "throttle_time_ms")
+            && later_fields.any(|it| snake(&it.name) == "throttle_time_ms")
             && let Some(name) = schema.name().strip_suffix("Response")
         {
             let _ = writeln!(
@@ -101,10 +128,8 @@ fn generate_reencode_throttled(files: &[SchemaFile]) -> String {
 
 /// The first version of an API's response that starts with its throttle time.
 fn leading_throttle_version(files: &[SchemaFile], key: i16) -> Option<i16> {
-    let mut schemas = files.iter().flat_map(|file| &file.schemas);
-    let response = schemas.find(|it| it.kind == Kind::Response && it.key == Some(key))?;
-    let first = response.structure.fields.first()?;
-    (crate::names::snake(&first.name) == "throttle_time_ms").then_some(first.versions.first)
+    let first = response(files, key)?.structure.fields.first()?;
+    (snake(&first.name) == "throttle_time_ms").then_some(first.versions.first)
 }
 
 /// Spells out the name of an error: `UNKNOWN_TOPIC_ID` becomes "Unknown topic id."
@@ -122,6 +147,11 @@ fn requests(files: &[SchemaFile]) -> Vec<(i16, &Schema)> {
     let mut all: Vec<_> = requests.filter_map(|schema| Some((schema.key?, schema))).collect();
     all.sort_by_key(|(key, _)| *key);
     all
+}
+
+fn response(files: &[SchemaFile], key: i16) -> Option<&Schema> {
+    let mut schemas = files.iter().flat_map(|file| &file.schemas);
+    schemas.find(|it| it.kind == Kind::Response && it.key == Some(key))
 }
 
 fn listener(name: &str) -> String {

@@ -23,9 +23,11 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
-use network::{Counter, Counts, ErrorCodes, ErrorTally, RequestContext, Sender, TopicAccess};
+use network::{Counter, Counts, ErrorTally, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{DecodeError, EncodeError, Encoded, ErrorCode, Message, RequestFrame, Writer};
+use protocol::{
+    DecodeError, EncodeError, Encoded, ErrorCode, Message, Request, RequestFrame, Writer,
+};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{FetchMode, Fetched, LogDirectory, PartitionKey, Reply};
 use telemetry::TopicCounters;
@@ -429,12 +431,12 @@ impl Exchange<'_> {
 /// Responding.
 impl Exchange<'_> {
     /// Responds. Another thread encodes and frees a large response.
-    pub fn respond<R: ErrorCodes>(&mut self, mut response: R::Response) {
+    pub fn respond<R: Request>(&mut self, mut response: R::Response) {
         self.respond_and_keep::<R>(&mut response);
     }
 
     /// [`Self::respond`] for a caller that reuses the response's vectors, unless they are large.
-    pub fn respond_and_keep<R: ErrorCodes>(&mut self, response: &mut R::Response) {
+    pub fn respond_and_keep<R: Request>(&mut self, response: &mut R::Response) {
         let elements_max = self.caches.inline_elements_max;
         if let Some(elements) = self.respond_within::<R>(response, Vec::new(), elements_max) {
             self.respond_later::<R>(std::mem::take(response), elements);
@@ -442,16 +444,12 @@ impl Exchange<'_> {
     }
 
     /// Responds at once, with `gaps[n]` in place of the response's `Records::External` slot `n`.
-    pub fn respond_with_gaps<R: ErrorCodes>(
-        &mut self,
-        response: &R::Response,
-        gaps: Vec<Vec<Part>>,
-    ) {
+    pub fn respond_with_gaps<R: Request>(&mut self, response: &R::Response, gaps: Vec<Vec<Part>>) {
         self.respond_within::<R>(response, gaps, usize::MAX);
     }
 
     /// If the response has over `elements_max` elements, only returns how many it has at least.
-    fn respond_within<R: ErrorCodes>(
+    fn respond_within<R: Request>(
         &mut self,
         response: &R::Response,
         gaps: Vec<Vec<Part>>,
@@ -475,7 +473,7 @@ impl Exchange<'_> {
     }
 
     #[cold]
-    fn respond_later<R: ErrorCodes>(&mut self, response: R::Response, elements: usize) {
+    fn respond_later<R: Request>(&mut self, response: R::Response, elements: usize) {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let encode = move |_: Access<'_>| {
             let encoded = protocol::encode_response::<R>(correlation_id, version, &response);
@@ -564,7 +562,7 @@ impl Exchange<'_> {
     }
 
     /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
-    pub fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
+    pub fn count_errors<R: Request>(&mut self, slice: &R::Response) {
         self.requests.server_mut().count_errors::<R>(self.id, slice);
     }
 

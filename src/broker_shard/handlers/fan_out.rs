@@ -2,8 +2,7 @@
 
 use acl::Access;
 use base::{Duration, PartitionIndex, ShardId};
-use network::ErrorCodes;
-use protocol::ErrorCode;
+use protocol::{ErrorCode, Request};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, Operation, OperationOutput, PartitionKey};
 
@@ -157,7 +156,7 @@ pub struct TopicOutcomes<N, Q, T> {
 
 impl<N: Send + 'static, Q: Send + 'static, T: 'static> TopicOutcomes<N, Q, T> {
     /// Responds with what `build` makes of them, on another thread if they are many.
-    pub fn respond<R: ErrorCodes>(
+    pub fn respond<R: Request>(
         self,
         exchange: &mut Exchange<'_>,
         build: impl FnOnce(Self) -> R::Response + Send + 'static,

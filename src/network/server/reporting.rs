@@ -2,11 +2,11 @@
 
 use base::{Now, Token};
 use metadata::Image;
-use protocol::ErrorCode;
+use protocol::{ErrorCode, Request};
 use telemetry::{ListenerReport, MemoryReport, ServerReport};
 
 use super::Server;
-use crate::error_codes::{ErrorCodes, ErrorTally};
+use crate::error_codes::ErrorTally;
 
 /// Open connections and all that were ever opened, by listener number.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl<S: Default> Server<S> {
     }
 
     /// Counts the errors of a response that is about to go to [`Server::respond`].
-    pub fn count_errors<R: ErrorCodes>(&mut self, request: Token, response: &R::Response) {
+    pub fn count_errors<R: Request>(&mut self, request: Token, response: &R::Response) {
         R::visit_error_codes(response, &mut |code| self.count_error(request, code));
     }
 
