@@ -78,10 +78,6 @@ impl RequestMetrics {
         self.is_enabled = true;
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.is_enabled
-    }
-
     #[cfg(test)]
     pub(crate) fn open_traces(&self) -> usize {
         self.traces.len()

@@ -544,18 +544,16 @@ impl Exchange<'_> {
     }
 
     /// Responds with a frame that `encode` writes from the version and the correlation id, unless
-    /// it declines. The response has this many error codes, all NONE.
+    /// it declines. The caller counts its errors.
     #[must_use]
     pub(super) fn try_respond(
         &mut self,
-        error_codes: usize,
         encode: impl FnOnce((i16, i32), &mut Encoder, &mut Vec<Part>) -> bool,
     ) -> bool {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let mut parts = self.cx.effects.spare_parts().take();
         let is_encoded = encode((version, correlation_id), &mut self.caches.encoder, &mut parts);
         if is_encoded {
-            self.requests.server_mut().count_successes(self.id, error_codes);
             self.send_parts(parts);
         }
         is_encoded

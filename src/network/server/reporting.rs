@@ -38,16 +38,6 @@ impl<S: Default> Server<S> {
         R::visit_error_codes(response, &mut |code| self.count_error(request, code));
     }
 
-    /// Counts this many error codes of a response, all of them NONE.
-    #[inline]
-    pub fn count_successes(&mut self, request: Token, count: usize) {
-        if self.metrics.is_enabled()
-            && let Some(entry) = self.requests.get(request)
-        {
-            (0..count).for_each(|_| self.metrics.count_error(entry.trace, ErrorCode::NONE, 1));
-        }
-    }
-
     /// Counts these error codes of a response.
     pub fn count_error_codes(&mut self, request: Token, codes: &[ErrorCode]) {
         codes.iter().for_each(|code| self.count_error(request, *code));

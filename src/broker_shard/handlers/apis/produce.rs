@@ -200,7 +200,7 @@ impl PendingProduce {
                 }
             };
         }
-        let is_sent = exchange.try_respond(request.partitions.len(), |header, encoder, parts| {
+        let is_sent = exchange.try_respond(|header, encoder, parts| {
             request.encode_response(appends.outcomes(), header, encoder, parts)
         });
         if !is_sent {

@@ -70,9 +70,8 @@ pub(super) fn send<T: Borrow<Fetched>>(
         let codes = results.partitions.iter().map(|(_, it)| it.borrow().error);
         exchange.count_error_codes(&Vec::from_iter(codes.filter(|it| it.is_error())));
     }
-    let successes = 1 + results.partitions.len() - failures;
     if delay.is_none()
-        && exchange.try_respond(successes, |header, it, parts| results.encode(header, it, parts))
+        && exchange.try_respond(|header, it, parts| results.encode(header, it, parts))
     {
         return;
     }
@@ -138,11 +137,8 @@ pub(super) fn send_later(exchange: &mut Exchange<'_>, results: FetchResults, is_
 
 /// [`send`] for the response of an implicit session.
 pub(super) fn send_listed(exchange: &mut Exchange<'_>, results: ListedResults) {
-    let error_codes = 1 + results.listed.len();
     let has_errors = results.changed.iter().any(|it| it.error.is_error());
-    if has_errors
-        || !exchange.try_respond(error_codes, |header, it, parts| results.encode(header, it, parts))
-    {
+    if has_errors || !exchange.try_respond(|header, it, parts| results.encode(header, it, parts)) {
         return send(exchange, &FetchResults::from(results), false);
     }
     if exchange.cx.setup.report_interval.is_none() && results.changed.is_empty() {
