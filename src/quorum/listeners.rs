@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::{Instant, Now, ShardId, Timers, Token};
-use bytes::Bytes;
 use io_api::{Effect, Effects, IoResult, SocketEffect, SocketId};
 use metadata::Image;
 use network::{ApiDescriptor, Bound, ConnectionGate, Role, Server, ServerSettings};
@@ -70,16 +69,9 @@ impl Listeners {
         &self.server
     }
 
-    pub(crate) fn record(&mut self, recorder: &recording::Recorder, shard: base::ShardId) {
-        self.server.record(recorder, shard, None);
-    }
-
-    pub(crate) fn writable(&mut self, now: Instant, socket: SocketId) {
-        self.server.writable(now, socket);
-    }
-
-    pub(crate) fn report(&mut self, now: Now) -> telemetry::ServerReport {
-        self.server.report(now, None)
+    /// For socket events and admission. Requests end through [`Self::respond`].
+    pub(crate) fn server_mut(&mut self) -> &mut Server<()> {
+        &mut self.server
     }
 
     /// Opens the listeners that do not wait for the ACLs.
@@ -201,47 +193,6 @@ impl Listeners {
         }
     }
 
-    pub(crate) fn opened(
-        &mut self,
-        now: Now,
-        socket: SocketId,
-        listener: u16,
-        peer: SocketAddr,
-        is_handshaking: bool,
-    ) {
-        self.server.opened(now.mono, socket, listener, peer, is_handshaking);
-    }
-
-    pub(crate) fn secured(&mut self, now: Now, socket: SocketId, principal: Option<Arc<str>>) {
-        self.server.secured(now.mono, socket, principal.as_deref());
-    }
-
-    pub(crate) fn received(&mut self, now: Now, socket: SocketId, bytes: Bytes) {
-        self.server.received(now.mono, socket, bytes);
-    }
-
-    pub(crate) fn sent(&mut self, now: Now, socket: SocketId, bytes: u64) {
-        self.server.sent(now.mono, socket, bytes);
-    }
-
-    /// Returns the connection's outstanding requests.
-    pub(crate) fn closed(
-        &mut self,
-        now: Now,
-        socket: SocketId,
-    ) -> impl Iterator<Item = Token> + use<> {
-        self.server.closed(now.mono, socket).into_iter().map(|(id, ())| id)
-    }
-
-    /// The next admitted request and its id.
-    pub(crate) fn next_request(
-        &mut self,
-        now: Now,
-        effects: &mut Effects<Message>,
-    ) -> Option<(Token, RequestFrame)> {
-        self.server.next_request(now.mono, effects)
-    }
-
     /// The context of a request that has no response yet.
     pub(crate) fn context(&self, id: Token) -> &network::RequestContext {
         self.server.context(id).expect("the request is pending")
@@ -299,15 +250,6 @@ impl Listeners {
             self.bind_retries.next_at(),
             self.gate.next_timer(),
         ])
-    }
-
-    pub(crate) fn authenticate(
-        &mut self,
-        now: Now,
-        image: Option<&Image>,
-        effects: &mut Effects<Message>,
-    ) {
-        self.server.authenticate(now, image, effects);
     }
 
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {

@@ -80,7 +80,7 @@ impl Machine for Quorum {
     }
 
     fn on_writable(&mut self, now: Instant, socket: SocketId) {
-        self.listeners.writable(now, socket);
+        self.listeners.server_mut().writable(now, socket);
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {
@@ -107,14 +107,14 @@ impl Machine for Quorum {
             self.broker.log_reporter().poll(now.mono, published, effects);
         }
         let next_collection = self.broker.collect_damage(now.mono, effects);
-        self.listeners.authenticate(now, self.publisher.image(), effects);
+        self.listeners.server_mut().authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {
             effects.push(Effect::Report(Arc::new(self.report(now))));
         }
         if self.archivist.is_due(now.mono) {
             let (recorder, shard) = self.archivist.recorder();
-            self.listeners.record(recorder, shard);
+            self.listeners.server_mut().record(recorder, shard, None);
             self.archivist.archive(now);
         }
         let timers = [
@@ -195,25 +195,35 @@ impl Quorum {
             Event::Computed { .. } => unreachable!("only data shards start computations"),
             Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer, is_handshaking } => {
-                self.listeners.opened(now, socket, listener, peer, is_handshaking);
+                self.listeners.server_mut().opened(
+                    now.mono,
+                    socket,
+                    listener,
+                    peer,
+                    is_handshaking,
+                );
             }
             Event::Received { socket, bytes } => {
-                if !self.peers.on_received(now.mono, socket, bytes.clone(), effects) {
-                    self.listeners.received(now, socket, bytes);
+                if !self.peers.connections().on_received(now.mono, socket, bytes.clone(), effects) {
+                    self.listeners.server_mut().received(now.mono, socket, bytes);
                 }
             }
-            Event::Sent { socket, bytes } => self.listeners.sent(now, socket, bytes),
+            Event::Sent { socket, bytes } => {
+                self.listeners.server_mut().sent(now.mono, socket, bytes)
+            }
             Event::Closed { socket, reason } => {
                 self.exits.on_closed(now.mono, socket);
-                self.peers.on_closed(now.mono, socket, &reason, effects);
-                for id in self.listeners.closed(now, socket) {
+                self.peers.connections().on_closed(now.mono, socket, &reason, effects);
+                for (id, ()) in self.listeners.server_mut().closed(now.mono, socket) {
                     self.queue.cancel(Requester::Client(id));
                     if self.driver.cancel(Requester::Client(id)) {
                         self.listeners.drop_hold(id);
                     }
                 }
             }
-            Event::Secured { socket, principal } => self.listeners.secured(now, socket, principal),
+            Event::Secured { socket, principal } => {
+                self.listeners.server_mut().secured(now.mono, socket, principal.as_deref())
+            }
             Event::TlsConfigured { result, .. } => self.tls.on_configured(result, effects),
             Event::Connected { token, result } if ExitDetector::is_probe(token) => {
                 self.exits.on_probed(now.mono, token, result, effects);
@@ -222,7 +232,7 @@ impl Quorum {
                 self.health.probes().on_connected(token, &result, effects);
             }
             Event::Connected { token, result } => {
-                self.peers.on_connected(now.mono, token, result, effects);
+                self.peers.connections().on_connected(now.mono, token, result, effects);
             }
         }
     }
@@ -235,7 +245,7 @@ impl Quorum {
         self.driver.tick(now);
         self.expire_requests(now, effects);
         self.listeners.on_time(now, effects);
-        self.peers.on_time(now.mono, effects);
+        self.peers.connections().on_time(now.mono, effects);
     }
 
     fn on_message(
@@ -314,7 +324,7 @@ impl Quorum {
     }
 
     fn poll_listeners(&mut self, now: Now, effects: &mut Effects<Message>) {
-        while let Some((id, frame)) = self.listeners.next_request(now, effects) {
+        while let Some((id, frame)) = self.listeners.server_mut().next_request(now.mono, effects) {
             if let Some(response) = self.handlers.rejection(now, self.listeners.context(id), &frame)
             {
                 self.listeners.respond(now, id, response, effects);
@@ -721,7 +731,7 @@ impl Quorum {
             has_rejoined_isrs: self.publisher.image().is_some_and(|image| {
                 self.rejoining.update(image, self.params.node, self.broker.valid_epoch())
             }),
-            server: self.listeners.report(now),
+            server: self.listeners.server_mut().report(now, None),
         }
     }
 

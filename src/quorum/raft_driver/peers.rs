@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use base::{Duration, HostPort, Instant, NodeId, Random, Token};
-use bytes::Bytes;
+use base::{Duration, HostPort, Instant, NodeId, Random};
 use config::BrokerConfig;
-use io_api::{CloseReason, Effects, IoResult, SocketId};
+use io_api::Effects;
 use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
 use raft::{LeaderInfo, Peer, Raft, Rejection, Reply, RequestId};
 use shard_messages::Message;
@@ -40,7 +39,7 @@ pub(crate) enum PeerUpdate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Connection {
+pub(crate) struct Connection {
     traffic: Traffic,
     to: Peer,
 }
@@ -52,7 +51,7 @@ impl Connection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InFlight {
+pub(crate) enum InFlight {
     /// With the time at which it was sent.
     Raft(RequestId, Instant),
     Controller(Purpose),
@@ -158,39 +157,9 @@ impl ControllerPeers {
         }
     }
 
-    pub(crate) fn on_connected(
-        &mut self,
-        now: Instant,
-        token: Token,
-        result: IoResult<SocketId>,
-        effects: &mut Effects<Message>,
-    ) {
-        self.peers.on_connected(now, token, result, effects);
-    }
-
-    /// Returns whether the socket is one of these connections.
-    pub(crate) fn on_received(
-        &mut self,
-        now: Instant,
-        socket: SocketId,
-        bytes: Bytes,
-        effects: &mut Effects<Message>,
-    ) -> bool {
-        self.peers.on_received(now, socket, bytes, effects)
-    }
-
-    pub(crate) fn on_closed(
-        &mut self,
-        now: Instant,
-        socket: SocketId,
-        reason: &CloseReason,
-        effects: &mut Effects<Message>,
-    ) {
-        self.peers.on_closed(now, socket, reason, effects);
-    }
-
-    pub(crate) fn on_time(&mut self, now: Instant, effects: &mut Effects<Message>) {
-        self.peers.on_time(now, effects);
+    /// For socket events and timers.
+    pub(crate) fn connections(&mut self) -> &mut Peers<Connection, InFlight> {
+        &mut self.peers
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
