@@ -42,7 +42,7 @@ impl Harness {
         let config = Layers::new(BrokerConfig::clone(&fixture.setup.config));
         let mut handlers = Handlers::new(&fixture.setup, &APIS, &Random::new(1));
         let socket = SocketId(Token::from_bits(1));
-        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
+        handlers.server_mut().opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
         Self { fixture, config, handlers, socket, version: 0 }
     }
 
@@ -58,7 +58,9 @@ impl Harness {
         let frame = protocol::encode_request(1, None, version, request).expect("encodes");
         let socket = self.socket;
         self.version = version;
-        self.turn(|handlers, cx, _| handlers.received(cx.now.mono, socket, frame.into_bytes()));
+        self.turn(|handlers, cx, _| {
+            handlers.server_mut().received(cx.now.mono, socket, frame.into_bytes())
+        });
     }
 
     /// Replies to the only request to a shard, and returns it.

@@ -104,7 +104,9 @@ impl Reporter {
                 let cursor = sources.shares.list(from, cx.setup.tuning, &mut report);
                 match cursor {
                     Some(cursor) => Stage::LedSharePartitions(cursor),
-                    None if cx.setup.is_primary() && !sources.handlers.quotas().is_empty() => {
+                    None if cx.setup.is_primary()
+                        && !sources.handlers.server().quotas().is_empty() =>
+                    {
                         Stage::Quotas(Box::default())
                     }
                     None => Stage::Replicas,
@@ -139,7 +141,7 @@ fn survey_quotas(
     mut survey: Box<Survey>,
     report: &mut DataReport,
 ) -> Stage {
-    if !handlers.quotas().survey(cx.now.mono, &mut survey) {
+    if !handlers.server().quotas().survey(cx.now.mono, &mut survey) {
         return Stage::Quotas(survey);
     }
     report.quotas_omitted = survey.omitted;
@@ -158,7 +160,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.wall_ms = cx.now.wall_ms;
     report.load = sources.load.clone();
     report.state = sources.lifecycle.broker_state();
-    report.server = sources.handlers.report(cx);
+    report.server = sources.handlers.server_mut().report(cx.now, cx.image);
     report.followers = sources.handlers.report_followers(cx);
     report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
     (report.topics, report.all_topics) = sources.handlers.topic_traffic().report(cx.now.wall_ms);

@@ -144,7 +144,7 @@ impl Router {
             Event::Started | Event::Sent { .. } => {}
             Event::Moved { socket, state } => {
                 self.handlers.moved(cx, socket, state);
-                self.acceptor.report_load(cx, self.handlers.connection_count());
+                self.acceptor.report_load(cx, self.handlers.server().connection_count());
             }
             Event::Listening { token, result } => {
                 self.acceptor.on_listening(cx, token, result);
@@ -156,27 +156,31 @@ impl Router {
                 self.acceptor.on_accepted(cx, token, socket, peer);
             }
             Event::Opened { socket, listener, peer, is_handshaking } => {
-                self.handlers.opened(cx.now.mono, socket, listener, peer, is_handshaking);
-                self.acceptor.report_load(cx, self.handlers.connection_count());
+                let server = self.handlers.server_mut();
+                server.opened(cx.now.mono, socket, listener, peer, is_handshaking);
+                self.acceptor.report_load(cx, server.connection_count());
             }
             Event::Secured { socket, principal } => {
-                self.handlers.secured(cx.now.mono, socket, principal.as_deref())
+                self.handlers.server_mut().secured(cx.now.mono, socket, principal.as_deref())
             }
             Event::TlsConfigured { token, result } => {
                 let (handlers, node) = self.handlers();
-                handlers.on_tls_validated(cx, node, token, result);
+                handlers
+                    .resume(cx, node, token, |it, exchange| it.on_tls_validated(exchange, result));
             }
             Event::Connected { token, result } => self.client.on_connected(cx, token, result),
             Event::Received { socket, bytes } if self.client.owns(socket) => {
                 self.client.on_received(cx, socket, bytes);
             }
-            Event::Received { socket, bytes } => self.handlers.received(cx.now.mono, socket, bytes),
+            Event::Received { socket, bytes } => {
+                self.handlers.server_mut().received(cx.now.mono, socket, bytes)
+            }
             Event::Closed { socket, reason } if self.client.owns(socket) => {
                 self.client.on_closed(cx, socket, &reason);
             }
             Event::Closed { socket, .. } => {
                 self.handlers.closed(cx, socket);
-                self.acceptor.report_load(cx, self.handlers.connection_count());
+                self.acceptor.report_load(cx, self.handlers.server().connection_count());
             }
             Event::File { .. } => unreachable!("the shard passes it to `on_file`"),
             Event::Remote(event) => self.on_remote(cx.now.mono, *event),
@@ -200,7 +204,7 @@ impl Router {
 
     /// Tells the request quotas whether the turn works for requests to this node.
     pub(super) fn attribute_time(&mut self, event: &Event<Message>) {
-        let Some(time) = self.handlers.core_time() else { return };
+        let Some(time) = self.handlers.server_mut().quotas_mut().time() else { return };
         match event {
             Event::Received { socket, .. } | Event::Sent { socket, .. }
                 if self.client.owns(*socket) =>
@@ -223,7 +227,7 @@ impl Router {
     #[inline(always)]
     pub(super) fn drain(&mut self, cx: &mut Context<'_>) {
         self.route_replica_events(cx);
-        if cx.mail.has_local() || self.handlers.has_input() {
+        if cx.mail.has_local() || self.handlers.server().has_input() {
             self.drain_queues(cx);
         }
     }
@@ -235,7 +239,7 @@ impl Router {
                 self.on_message(cx, cx.setup.shard, message);
             }
             let (handlers, node) = self.handlers();
-            if !handlers.has_input() || !handlers.start_next(cx, node) {
+            if !handlers.server().has_input() || !handlers.start_next(cx, node) {
                 break;
             }
         }
@@ -281,7 +285,7 @@ impl Router {
         while let Some(socket) = self.handlers.move_next(cx) {
             self.background.wake();
             self.handlers.closed(cx, socket);
-            self.acceptor.report_load(cx, self.handlers.connection_count());
+            self.acceptor.report_load(cx, self.handlers.server().connection_count());
         }
         if self.replicas.has_coordinator_work() {
             self.background.wake();
@@ -394,7 +398,9 @@ impl Router {
             FileStep::Tiering(step) => self.tiering().on_file(cx, step, outcome),
             FileStep::Space(id, index) => {
                 let (handlers, node) = self.handlers();
-                handlers.on_disk_space(cx, node, id, index, outcome.space().ok());
+                handlers.resume(cx, node, id, |it, exchange| {
+                    it.on_disk_space(exchange, index, outcome.space().ok())
+                });
             }
         }
     }

@@ -138,22 +138,23 @@ impl Machine for Shard {
     }
 
     fn receive_window(&self, socket: SocketId) -> usize {
-        self.router.handlers.receive_window(socket)
+        self.router.handlers.server().receive_window(socket)
     }
 
     fn times_turns(&self) -> bool {
-        self.router.handlers.measures_time()
+        self.router.handlers.server().quotas().measures_time()
     }
 
     fn turn_took(&mut self, duration: Duration) {
-        if let Some(time) = self.router.handlers.core_time() {
+        if let Some(time) = self.router.handlers.server_mut().quotas_mut().time() {
             time.turn_took(duration);
         }
     }
 
     fn sample_busy_time(&mut self, now: Instant, total: Duration) {
         self.router.sample_busy_time(&self.setup, now, total);
-        self.router.handlers.record(&self.setup, self.view.as_ref().map(|view| &*view.image));
+        let (setup, image) = (&self.setup, self.view.as_ref().map(|view| &*view.image));
+        self.router.handlers.server_mut().record(&setup.shared.recorder, setup.shard, image);
     }
 
     fn expects_requests(&self, now: Instant) -> bool {
@@ -161,7 +162,7 @@ impl Machine for Shard {
     }
 
     fn on_writable(&mut self, now: Instant, socket: SocketId) {
-        self.router.handlers.writable(now, socket);
+        self.router.handlers.server_mut().writable(now, socket);
     }
 
     fn schedule_io(&mut self, now: Instant, sample: &IoSample) -> Option<&IoRates> {

@@ -47,7 +47,13 @@ fn request(names: Option<&[&str]>, version: i16) -> MetadataRequest {
 /// Each response is on a connection of its own, because the harness does not confirm sends.
 fn call(harness: &mut Harness, names: Option<&[&str]>, version: i16) -> (MetadataResponse, usize) {
     harness.socket = SocketId(Token::from_bits(harness.socket.0.to_bits() + 1));
-    harness.handlers.opened(Instant::ZERO, harness.socket, 0, ([127, 0, 0, 1], 1).into(), false);
+    harness.handlers.server_mut().opened(
+        Instant::ZERO,
+        harness.socket,
+        0,
+        ([127, 0, 0, 1], 1).into(),
+        false,
+    );
     harness.send(version, &request(names, version));
     let turns = finish(harness);
     (harness.response::<MetadataRequest>(), turns)

@@ -403,11 +403,8 @@ impl Exchange<'_> {
         client_id: Option<&str>,
         topics: impl IntoIterator<Item = &'t str>,
     ) {
-        let config = self.config();
         self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
-        if !self.node.is_stopping {
-            self.caches.topic_creator.send_next(&mut self.cx, config);
-        }
+        self.caches.topic_creator.send_next(&mut self.cx, self.node);
     }
 
     /// Creates topics with their own settings in the background, as the client. After a failure a
@@ -418,13 +415,10 @@ impl Exchange<'_> {
         topics: &[CreatableTopic],
         backoff: Duration,
     ) {
-        let config = self.config();
         let requester =
             Requester { client_id: client_id.map(str::to_owned), caller: self.caller() };
         self.caches.topic_creator.enqueue_defined(self.cx.now.mono, &requester, topics, backoff);
-        if !self.node.is_stopping {
-            self.caches.topic_creator.send_next(&mut self.cx, config);
-        }
+        self.caches.topic_creator.send_next(&mut self.cx, self.node);
     }
 }
 

@@ -29,24 +29,23 @@ pub use exchange::NodeState;
 pub(crate) use topic_creator::new_topic;
 
 use std::any::Any;
-use std::net::SocketAddr;
 
 use apis::ApiTable;
-use base::{Duration, Instant, Random, ShardId, Token};
+use base::{Instant, Random, ShardId, Token};
 use broker_replicas::context::Context;
 use broker_replicas::mail::Requester;
 use broker_replicas::setup::Setup;
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::{SessionError, Sessions};
-use io_api::{SocketId, Space};
+use io_api::SocketId;
 use metadata::Image;
-use network::{ConnectionWork, Role, ServerSettings};
+use network::{Role, Server, ServerSettings};
 use pending::PendingRequests;
 use protocol::create_topics_request::CreatableTopic;
-use quota::{ClientQuotas, CoreTime, Window};
+use quota::{ClientQuotas, Window};
 use shard_messages::{ConnectionNotice, PartitionUpdate, Progress, Published, Reply};
-use telemetry::{FollowerConnection, ServerReport};
+use telemetry::FollowerConnection;
 
 use crate::topic_traffic::TopicTraffic;
 
@@ -74,14 +73,15 @@ impl Handlers {
             },
         };
         let mut requests = PendingRequests::new(settings, &setup.shared.long_polls);
-        requests.server_mut().set_sasl(setup.sasl.clone());
-        requests.server_mut().count_clients_in(setup.shared.clients.clone(), setup.data_shards);
-        requests.server_mut().set_inter_broker_listener(&setup.config.inter_broker_listener.0);
-        requests.server_mut().set_log_limits(&setup.shared.log_limits);
+        let server = requests.server_mut();
+        server.set_sasl(setup.sasl.clone());
+        server.count_clients_in(setup.shared.clients.clone(), setup.data_shards);
+        server.set_inter_broker_listener(&setup.config.inter_broker_listener.0);
+        server.set_log_limits(&setup.shared.log_limits);
         if setup.report_interval.is_some() {
-            requests.server_mut().enable_metrics();
+            server.enable_metrics();
         }
-        *requests.server_mut().quotas_mut() =
+        *server.quotas_mut() =
             ClientQuotas::new(Window::new(&setup.config.simple), setup.shared.client_usage.clone());
         let fetch_cache = setup.shared.fetch_sessions.clone();
         let implicit = setup.shared.implicit_session_partitions.clone();
@@ -110,15 +110,14 @@ impl Handlers {
         Self { apis, requests, caches }
     }
 
-    pub fn opened(
-        &mut self,
-        now: Instant,
-        socket: SocketId,
-        listener: u16,
-        peer: SocketAddr,
-        is_handshaking: bool,
-    ) {
-        self.requests.server_mut().opened(now, socket, listener, peer, is_handshaking);
+    pub(crate) fn server(&self) -> &Server<impl Default + use<>> {
+        self.requests.server()
+    }
+
+    /// For socket events and settings. Connections and requests end through the other methods,
+    /// which clean up after them.
+    pub fn server_mut(&mut self) -> &mut Server<impl Default + use<>> {
+        self.requests.server_mut()
     }
 
     pub(crate) fn moved(
@@ -142,36 +141,10 @@ impl Handlers {
         self.requests.server_mut().move_next(cx.effects, |socket| sessions.release_bound(socket))
     }
 
-    /// Takes the shard's recent load, as a share of its core.
-    pub(crate) fn set_busy(&mut self, busy: f32) {
-        self.requests.server_mut().set_busy(busy);
-    }
-
-    pub(crate) fn take_work(&mut self, now: Instant) -> Vec<ConnectionWork> {
-        self.requests.server_mut().take_work(now)
-    }
-
-    /// Returns whether the connection starts to move.
-    pub(crate) fn move_connection(&mut self, now: Instant, connection: Token, to: ShardId) -> bool {
-        self.requests.server_mut().move_connection(now, connection, to)
-    }
-
-    pub(crate) fn secured(&mut self, now: Instant, socket: SocketId, user: Option<&str>) {
-        self.requests.server_mut().secured(now, socket, user);
-    }
-
-    pub fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
-        self.requests.server_mut().received(now, socket, bytes);
-    }
-
     /// Records a completed send. Returns whether it has unblocked a connection.
     pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) -> bool {
         self.requests.server_mut().sent(now, socket, bytes);
         self.requests.server().has_work()
-    }
-
-    pub(crate) fn writable(&mut self, now: Instant, socket: SocketId) {
-        self.requests.server_mut().writable(now, socket);
     }
 
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
@@ -180,11 +153,6 @@ impl Handlers {
         self.caches.sessions.disconnected(socket);
         self.caches.sessions.close_subscriptions(cx);
         self.caches.share_sessions.disconnected(cx, socket);
-    }
-
-    /// Closes every connection once its responses are sent.
-    pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
-        self.requests.server_mut().close_all(cx.now.mono, cx.effects);
     }
 
     /// The shard has not run for so long that its metadata may be outdated.
@@ -205,19 +173,6 @@ impl Handlers {
         }
     }
 
-    pub(crate) fn dismiss_waiting(
-        &mut self,
-        cx: &mut Context<'_>,
-        wait: Duration,
-        is_selected: impl Fn(&network::RequestContext) -> bool,
-    ) {
-        self.requests.server_mut().dismiss_waiting(cx.now.mono, wait, is_selected, cx.effects);
-    }
-
-    pub(crate) fn take_used_listeners(&mut self) -> Vec<std::sync::Arc<str>> {
-        self.requests.server_mut().take_used_listeners()
-    }
-
     /// Sends the responses of this turn.
     pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().authenticate(cx.now, cx.image, cx.effects);
@@ -233,45 +188,12 @@ impl Handlers {
         self.caches.share_sessions.counts()
     }
 
-    pub(crate) fn quotas(&self) -> &ClientQuotas {
-        self.requests.server().quotas()
-    }
-
-    pub(crate) fn measures_time(&self) -> bool {
-        self.requests.server().quotas().measures_time()
-    }
-
-    /// The measurement of core time, if a request quota needs it.
-    pub(crate) fn core_time(&mut self) -> Option<&mut CoreTime> {
-        self.requests.server_mut().quotas_mut().time()
-    }
-
-    pub(crate) fn connection_count(&self) -> usize {
-        self.requests.server().connection_count()
-    }
-
-    pub(crate) fn receive_window(&self, socket: SocketId) -> usize {
-        self.requests.server().receive_window(socket)
-    }
-
     /// Gauges of the resources in use, to detect leaks: without clients, each returns to zero.
     pub fn held(&self) -> Vec<(&'static str, u64)> {
         let mut held = self.requests.server().held();
         held.push(("bytes of ended long polls", self.requests.leaked_poll_bytes() as u64));
         held.push(("implicit fetch sessions", self.caches.sessions.implicit.count() as u64));
         held
-    }
-
-    pub(crate) fn report(&mut self, cx: &Context<'_>) -> ServerReport {
-        self.requests.server_mut().report(cx.now, cx.image)
-    }
-
-    pub(crate) fn record(&mut self, setup: &Setup, image: Option<&Image>) {
-        self.requests.server_mut().record(&setup.shared.recorder, setup.shard, image);
-    }
-
-    pub(crate) fn has_clients(&self, now: Instant) -> bool {
-        self.requests.server().has_clients(now)
     }
 
     pub(crate) fn report_followers(&self, cx: &Context<'_>) -> Vec<FollowerConnection> {
@@ -286,11 +208,6 @@ impl Handlers {
 
 /// Requests.
 impl Handlers {
-    /// Whether [`Self::start_next`] may find a request.
-    pub(crate) fn has_input(&self) -> bool {
-        self.requests.server().has_input()
-    }
-
     /// Runs the handler of the next admitted request. Returns false if there is none.
     pub fn start_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) -> bool {
         let next = self.requests.server_mut().next_request(cx.now.mono, cx.effects);
@@ -314,6 +231,20 @@ impl Handlers {
         }
         exchange.charge_decoded(frame.decoded_elements());
         true
+    }
+
+    /// Passes an event to the handler of request `id`, unless the request has ended.
+    #[inline]
+    pub(crate) fn resume(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        id: Token,
+        deliver: impl FnOnce(Box<dyn Continuation>, &mut Exchange<'_>),
+    ) {
+        if let Some(continuation) = self.requests.take_continuation(id) {
+            deliver(continuation, &mut self.exchange(cx, node, id));
+        }
     }
 
     /// Another thread has done a stage of request `id`.
@@ -356,9 +287,7 @@ impl Handlers {
         updates: Vec<PartitionUpdate>,
     ) {
         for PartitionUpdate { request: id, partitions } in updates {
-            if let Some(continuation) = self.requests.take_continuation(id) {
-                continuation.on_update(&mut self.exchange(cx, node, id), from, partitions);
-            }
+            self.resume(cx, node, id, |it, exchange| it.on_update(exchange, from, partitions));
         }
     }
 
@@ -384,20 +313,6 @@ impl Handlers {
             && let Some(session) = self.caches.sessions.get(session)
         {
             session.keep(from, report.partitions);
-        }
-    }
-
-    /// A log directory's file system was measured for request `id`.
-    pub(crate) fn on_disk_space(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeState<'_>,
-        id: Token,
-        directory: u16,
-        space: Option<Space>,
-    ) {
-        if let Some(continuation) = self.requests.take_continuation(id) {
-            continuation.on_disk_space(&mut self.exchange(cx, node, id), directory, space);
         }
     }
 
@@ -429,18 +344,6 @@ impl Handlers {
         }
     }
 
-    pub(crate) fn on_tls_validated(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeState<'_>,
-        id: Token,
-        result: Result<(), String>,
-    ) {
-        if let Some(continuation) = self.requests.take_continuation(id) {
-            continuation.on_tls_validated(&mut self.exchange(cx, node, id), result);
-        }
-    }
-
     /// Forgets the owners of partitions, unless they are the same in both views.
     pub(crate) fn expire_routes(&mut self, old: &Published, new: &Published) {
         if routes::may_differ(old, new) {
@@ -458,9 +361,7 @@ impl Handlers {
             self.requests.server_mut().update_quotas(cx.now.mono, view.image.quotas());
         }
         for id in self.requests.take_awaiting_metadata() {
-            if let Some(continuation) = self.requests.take_continuation(id) {
-                continuation.on_metadata(&mut self.exchange(cx, node, id));
-            }
+            self.resume(cx, node, id, |it, exchange| it.on_metadata(exchange));
         }
     }
 
@@ -472,9 +373,7 @@ impl Handlers {
         topics: &[CreatableTopic],
     ) {
         self.caches.topic_creator.enqueue_internal(cx.now.mono, topics);
-        if !node.is_stopping {
-            self.caches.topic_creator.send_next(cx, node.config.current());
-        }
+        self.caches.topic_creator.send_next(cx, node);
     }
 
     /// The controller has responded to an automatic topic creation, or failed to.
@@ -487,9 +386,7 @@ impl Handlers {
         self.caches.topic_creator.on_response(cx.now.mono, response);
         // No image will wake the requests that wait for a topic that was refused.
         self.on_metadata(cx, node);
-        if !node.is_stopping {
-            self.caches.topic_creator.send_next(cx, node.config.current());
-        }
+        self.caches.topic_creator.send_next(cx, node);
     }
 
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
@@ -527,11 +424,11 @@ mod tests {
         let mut fixture = Fixture::new("");
         let mut handlers = Handlers::new(&fixture.setup, &APIS, &Random::new(1));
         let socket = SocketId(Token::from_bits(1));
-        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
+        handlers.server_mut().opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into(), false);
         let cx = &mut fixture.cx();
         let (now, request) = (cx.now.mono, protocol::FetchRequest::default());
         let frame = protocol::encode_request(1, None, 12, &request).expect("encodes");
-        handlers.received(now, socket, frame.into_bytes());
+        handlers.server_mut().received(now, socket, frame.into_bytes());
         let requests = &mut handlers.requests;
         let (id, _) = requests.server_mut().next_request(now, cx.effects).expect("is admitted");
         assert!(requests.server_mut().next_request(now, cx.effects).is_none());

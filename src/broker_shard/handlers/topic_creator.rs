@@ -10,7 +10,7 @@ use broker_replicas::topics::{
     OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC,
 };
 use bytes::Bytes;
-use config::{BrokerConfig, RemoteMetadataTopic};
+use config::{BrokerConfig, RemoteMetadataTopic, SimpleSettings};
 use io_api::Tuning;
 use metadata::{Configs, ResourceType};
 use network::PeerResponse;
@@ -19,6 +19,7 @@ use protocol::create_topics_response::CreatableTopicResult;
 use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFrame, Str};
 use shard_messages::QuorumRequest;
 
+use super::NodeState;
 use super::creation_errors::CreationErrors;
 use super::creation_queue::{Batch, CreationQueue, Requester};
 
@@ -116,8 +117,12 @@ impl TopicCreator {
         topics.iter().for_each(|topic| self.queue.enqueue_defined(now, &requester, topic));
     }
 
-    /// Sends the next batch unless one is in flight.
-    pub(super) fn send_next(&mut self, cx: &mut Context<'_>, config: &BrokerConfig) {
+    /// Sends the next batch unless one is in flight or the node is stopping.
+    pub(super) fn send_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        if node.is_stopping {
+            return;
+        }
+        let config = node.config.current();
         let Some(batch) = self.queue.next_batch(cx.now.mono) else { return };
         let Batch { requester: Requester { client_id, caller }, topics, mut definitions, .. } =
             batch;
@@ -164,9 +169,9 @@ fn read_results(frame: &Bytes) -> Result<Vec<CreatableTopicResult>, String> {
 /// A default applies if this broker sets it explicitly; -1 selects the controller's default.
 pub(crate) fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
     match name {
-        OFFSETS_TOPIC => return offsets_topic(config),
-        TRANSACTIONS_TOPIC => return transactions_topic(config),
-        SHARE_TOPIC => return share_state_topic(config),
+        OFFSETS_TOPIC => return offsets_topic(&config.simple),
+        TRANSACTIONS_TOPIC => return transactions_topic(&config.simple),
+        SHARE_TOPIC => return share_state_topic(&config.simple),
         REMOTE_METADATA_TOPIC if config.simple.remote_log_storage_system_enable => {
             return remote_metadata_topic(config);
         }
@@ -196,34 +201,27 @@ fn remote_metadata_topic(config: &BrokerConfig) -> CreatableTopic {
         ("retention.bytes", "-1"),
         ("unclean.leader.election.enable", "false"),
     ];
-    CreatableTopic {
-        name: REMOTE_METADATA_TOPIC.into(),
-        num_partitions: topic.partitions,
-        replication_factor: topic.replication_factor,
-        configs: configs.map(topic_config).into(),
-        ..Default::default()
-    }
+    internal_topic(REMOTE_METADATA_TOPIC, topic.partitions, topic.replication_factor, &configs)
 }
 
-fn offsets_topic(config: &BrokerConfig) -> CreatableTopic {
-    let segment_bytes = config.simple.offsets_topic_segment_bytes.to_string();
+fn offsets_topic(config: &SimpleSettings) -> CreatableTopic {
+    let segment_bytes = config.offsets_topic_segment_bytes.to_string();
     let configs = [
         ("cleanup.policy", "compact"),
         ("compression.type", "producer"),
         ("segment.bytes", segment_bytes.as_str()),
     ];
-    CreatableTopic {
-        name: OFFSETS_TOPIC.into(),
-        num_partitions: config.simple.offsets_topic_num_partitions,
-        replication_factor: config.simple.offsets_topic_replication_factor,
-        configs: configs.map(topic_config).into(),
-        ..Default::default()
-    }
+    internal_topic(
+        OFFSETS_TOPIC,
+        config.offsets_topic_num_partitions,
+        config.offsets_topic_replication_factor,
+        &configs,
+    )
 }
 
-fn transactions_topic(config: &BrokerConfig) -> CreatableTopic {
-    let min_isr = config.simple.transaction_state_log_min_isr.to_string();
-    let segment_bytes = config.simple.transaction_state_log_segment_bytes.to_string();
+fn transactions_topic(config: &SimpleSettings) -> CreatableTopic {
+    let min_isr = config.transaction_state_log_min_isr.to_string();
+    let segment_bytes = config.transaction_state_log_segment_bytes.to_string();
     let configs = [
         ("cleanup.policy", "compact"),
         ("compression.type", "uncompressed"),
@@ -231,19 +229,18 @@ fn transactions_topic(config: &BrokerConfig) -> CreatableTopic {
         ("segment.bytes", &segment_bytes),
         ("unclean.leader.election.enable", "false"),
     ];
-    CreatableTopic {
-        name: TRANSACTIONS_TOPIC.into(),
-        num_partitions: config.simple.transaction_state_log_num_partitions,
-        replication_factor: config.simple.transaction_state_log_replication_factor,
-        configs: configs.map(topic_config).into(),
-        ..Default::default()
-    }
+    internal_topic(
+        TRANSACTIONS_TOPIC,
+        config.transaction_state_log_num_partitions,
+        config.transaction_state_log_replication_factor,
+        &configs,
+    )
 }
 
 /// Updates build on earlier records, so the topic is pruned by its coordinators, not compacted.
-fn share_state_topic(config: &BrokerConfig) -> CreatableTopic {
-    let min_isr = config.simple.share_state_topic_min_isr.to_string();
-    let segment_bytes = config.simple.share_state_topic_segment_bytes.to_string();
+fn share_state_topic(config: &SimpleSettings) -> CreatableTopic {
+    let min_isr = config.share_state_topic_min_isr.to_string();
+    let segment_bytes = config.share_state_topic_segment_bytes.to_string();
     let configs = [
         ("cleanup.policy", "delete"),
         ("compression.type", "producer"),
@@ -251,17 +248,32 @@ fn share_state_topic(config: &BrokerConfig) -> CreatableTopic {
         ("retention.ms", "-1"),
         ("segment.bytes", &segment_bytes),
     ];
-    CreatableTopic {
-        name: SHARE_TOPIC.into(),
-        num_partitions: config.simple.share_state_topic_num_partitions,
-        replication_factor: config.simple.share_state_topic_replication_factor,
-        configs: configs.map(topic_config).into(),
-        ..Default::default()
-    }
+    internal_topic(
+        SHARE_TOPIC,
+        config.share_state_topic_num_partitions,
+        config.share_state_topic_replication_factor,
+        &configs,
+    )
 }
 
-fn topic_config((name, value): (&str, &str)) -> CreatableTopicConfig {
-    CreatableTopicConfig { name: name.into(), value: Some(value.into()), ..Default::default() }
+fn internal_topic(
+    name: &str,
+    partitions: i32,
+    replicas: i16,
+    configs: &[(&str, &str)],
+) -> CreatableTopic {
+    let configs = configs.iter().map(|&(name, value)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    });
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: partitions,
+        replication_factor: replicas,
+        configs: configs.collect(),
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]

@@ -81,7 +81,7 @@ impl Router {
         let observed = checks.observer.awake_for(now);
         let mut health = Box::new(ShardHealth {
             is_saturated: self.busy_time.is_saturated(),
-            used_listeners: self.handlers.take_used_listeners(),
+            used_listeners: self.handlers.server_mut().take_used_listeners(),
             traffic_bytes: std::mem::take(&mut checks.traffic_bytes),
             leaders: self.fetcher.check_leaders(cx, &mut self.client, observed, check.may_act),
             ..ShardHealth::default()
@@ -106,7 +106,9 @@ impl Router {
         let demoted_at = &mut self.checks.demoted_at;
         *demoted_at = is_demoted.then(|| demoted_at.unwrap_or(cx.now.mono));
         if check.has_blocked_shard {
-            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, |it| !it.api.is_forwarded());
+            let server = self.handlers.server_mut();
+            let is_local = |it: &RequestContext| !it.api.is_forwarded();
+            server.dismiss_waiting(cx.now.mono, PEER_TIMEOUT, is_local, cx.effects);
         } else if let Some(demoted_at) = *demoted_at {
             // A later request is for a partition that stays, and would be no quicker if repeated.
             let moved_at = demoted_at + REPORT_INTERVAL * ABANDONING_CHECKS.into();
@@ -114,7 +116,8 @@ impl Router {
             let is_selected = |it: &RequestContext| {
                 matches!(it.api.key, ApiKey::Produce | ApiKey::Fetch) && it.received_at < moved_at
             };
-            self.handlers.dismiss_waiting(cx, PEER_TIMEOUT, is_selected);
+            let server = self.handlers.server_mut();
+            server.dismiss_waiting(cx.now.mono, PEER_TIMEOUT, is_selected, cx.effects);
         }
     }
 

@@ -83,7 +83,7 @@ impl Router {
 
     pub(super) fn on_logs_closed(&mut self, cx: &mut Context<'_>) {
         // Connections close last, so that the writes in progress get their responses.
-        self.handlers.close_all(cx);
+        self.handlers.server_mut().close_all(cx.now.mono, cx.effects);
         self.report_positions(cx, Token::NONE, true);
         self.lifecycle.on_logs_closed(cx);
     }

@@ -22,7 +22,7 @@ impl Router {
     /// Takes the core's total busy time.
     pub(crate) fn sample_busy_time(&mut self, setup: &Setup, now: Instant, total: Duration) {
         let busy = self.busy_time.sample(now, total);
-        self.handlers.set_busy(self.replicas.sample_load(setup, now, busy));
+        self.handlers.server_mut().set_busy(self.replicas.sample_load(setup, now, busy));
         self.busy_time.load.delegations = self.replicas.delegations();
         if self.busy_time.is_due() {
             self.background.wake();
@@ -31,11 +31,11 @@ impl Router {
 
     /// A follower has no clients, but its leaders wait for it.
     pub(crate) fn expects_requests(&self, now: Instant) -> bool {
-        self.handlers.has_clients(now) || self.busy_time.was_busy()
+        self.handlers.server().has_clients(now) || self.busy_time.was_busy()
     }
 
     pub(super) fn report_busy_time(&mut self, cx: &mut Context<'_>) {
-        let connections = self.handlers.take_work(cx.now.mono);
+        let connections = self.handlers.server_mut().take_work(cx.now.mono);
         let foreign_work = self.replicas.take_foreign_work();
         let report = self.busy_time.attribute(&self.replicas, connections, foreign_work);
         cx.setup.shared.recorder.set_busy(cx.setup.shard, self.busy_time.recorded(&report));
@@ -72,7 +72,8 @@ impl Router {
         match notice {
             MoveNotice::Busy(report) => self.balance(cx, from, &report),
             MoveNotice::MoveConnection(connection, target) => {
-                let is_started = self.handlers.move_connection(cx.now.mono, connection, target);
+                let is_started =
+                    self.handlers.server_mut().move_connection(cx.now.mono, connection, target);
                 self.busy_time.load.connection_moves += u64::from(is_started);
             }
             MoveNotice::Expect(change) if self.can_adopt(cx, change) => {
