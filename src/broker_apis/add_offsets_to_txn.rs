@@ -4,12 +4,12 @@ use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use broker_replicas::topics::OFFSETS_TOPIC;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::send_one;
 use network::descriptor;
-use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
+use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, RequestFrame};
 use txn::{AddPartitions, Producer, TransactionVersion};
 
 use crate::transactions::{fencing_error, route};
@@ -24,13 +24,10 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: AddOffsetsToTxnRequest = frame.body()?;
-    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
-        || exchange.denies(frame, Read, Group, &request.group_id)
-    {
-        return Ok(());
-    }
+    exchange.access().check(Write, TransactionalId, &request.transactional_id)?;
+    exchange.access().check(Read, Group, &request.group_id)?;
     let partitions = match exchange.cx.partition_count(OFFSETS_TOPIC) {
         // The client's next FindCoordinator creates the topic.
         0 => exchange.config().simple.offsets_topic_num_partitions,

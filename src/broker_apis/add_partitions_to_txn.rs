@@ -9,7 +9,7 @@ use acl::Operation::{ClusterAction, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use broker_replicas::topics::is_internal;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -19,9 +19,7 @@ use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTransaction as Tr
 use protocol::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use protocol::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, DecodeError, ErrorCode, RequestFrame,
-};
+use protocol::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCode, RequestFrame};
 use txn::{AddPartitions, Producer, TransactionVersion};
 
 use crate::transactions::{fencing_error, route};
@@ -40,16 +38,14 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let version = frame.version;
     let request: AddPartitionsToTxnRequest = frame.body()?;
     let (operation, resource, name) = match version {
         BATCHED_FIRST_VERSION.. => (ClusterAction, Cluster, CLUSTER_NAME),
         _ => (Write, TransactionalId, &*request.v3_and_below_transactional_id),
     };
-    if exchange.denies(frame, operation, resource, name) {
-        return Ok(());
-    }
+    exchange.access().check(operation, resource, name)?;
     let transactions = transactions_of(request, version);
     let view = exchange.cx.view.expect("there is an image before there are connections");
     let (image, elements) = (Arc::clone(&view.image), frame.decoded_elements());

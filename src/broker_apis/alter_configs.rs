@@ -3,14 +3,14 @@
 
 use ::metadata::{Image, ResourceType};
 use base::{CompactSort, Duration, ShardId};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
 use io_api::TlsListener;
 use protocol::{
-    AlterConfigsRequest, DecodeError, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
+    AlterConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
     alter_configs_request, alter_configs_response, incremental_alter_configs_request,
     incremental_alter_configs_response,
 };
@@ -169,7 +169,7 @@ fn validate(
 fn handle<R: AlterRequest>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+) -> Result<(), Refusal> {
     let request: R = frame.body()?;
     if !request.has_local_resource() {
         return forwarded::handle(exchange, frame);

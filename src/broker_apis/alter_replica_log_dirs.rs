@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
 use broker_replicas::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use commitlog::future_directory_name;
@@ -14,8 +14,7 @@ use protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use protocol::{
-    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DecodeError, ErrorCode, RequestFrame,
-    Str,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, RequestFrame, Str,
 };
 use shard_messages::ReplicaMove;
 
@@ -42,7 +41,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: AlterReplicaLogDirsRequest = frame.body()?;
     // As in Kafka, a replica that is named twice goes where it is named last.
     let mut targets: SortedMap<Str, SortedMap<i32, Target>> = SortedMap::new();

@@ -1,16 +1,16 @@
 //! ApiVersions: the broker's APIs and the cluster's features.
 
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use metadata::Responder;
 use network::Sender;
-use protocol::{ApiVersionsRequest, DecodeError, RequestFrame, STREAMING_TAG};
+use protocol::{ApiVersionsRequest, RequestFrame, STREAMING_TAG};
 
 pub(crate) const API: Api =
     Api { audit: Audit::Exempt, descriptor: network::apis::API_VERSIONS, handle };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let view = exchange.cx.view;
     let responder = Responder {
         cluster_id: &exchange.cx.setup.cluster_id,

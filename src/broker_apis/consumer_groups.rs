@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
 
 use acl::{Access, Operation, Resource};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -10,7 +10,7 @@ use network::descriptor;
 use protocol::consumer_group_describe_response::DescribedGroup;
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str,
+    ConsumerGroupHeartbeatResponse, ErrorCode, RequestFrame, Str,
 };
 use shard_messages::typed::{DescribeConsumerGroup, TypedRequest};
 
@@ -38,16 +38,13 @@ pub(crate) const DESCRIBE: Api = Api {
     handle: describe,
 };
 
-fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: ConsumerGroupHeartbeatRequest = frame.body()?;
     if !is_enabled(exchange) {
-        exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
-        return Ok(());
+        return Err(ErrorCode::UNSUPPORTED_VERSION.into());
     }
     let group = request.group_id.clone();
-    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
-        return Ok(());
-    }
+    exchange.access().check(Operation::Read, Resource::Group, &group)?;
     let check = move |access: Access<'_>| {
         check_subscription(access, &mut request.subscribed_topic_names)?;
         Ok(Box::new((request, access.grants())))
@@ -78,11 +75,10 @@ pub(crate) fn check_subscription(
     Ok(())
 }
 
-fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ConsumerGroupDescribeRequest = frame.body()?;
     if !is_enabled(exchange) {
-        exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
-        return Ok(());
+        return Err(ErrorCode::UNSUPPORTED_VERSION.into());
     }
     let details =
         Details { authorized_operations: request.include_authorized_operations, topology: false };

@@ -8,7 +8,7 @@ use acl::Operation::Delete;
 use acl::Resource::Topic;
 use base::{NodeId, Offset, PartitionIndex};
 use broker_replicas::topics::is_internal;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -17,9 +17,7 @@ use config::policy::Action;
 use network::{RequestError, descriptor};
 use protocol::delete_records_request::DeleteRecordsTopic;
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
-use protocol::{
-    ApiKey, DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame,
-};
+use protocol::{ApiKey, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
 use shard_messages::DeleteRecords;
 
 pub(crate) const API: Api = Api {
@@ -32,7 +30,7 @@ pub(crate) const API: Api = Api {
 
 type Checked = (Result<(), ErrorCode>, DeleteRecordsTopic);
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DeleteRecordsRequest = frame.body()?;
     let topics = request.topics.into_iter().map(|topic| (check(exchange, &topic.name), topic));
     let topics = Vec::from_iter(topics);

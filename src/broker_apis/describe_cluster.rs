@@ -1,12 +1,10 @@
 //! DescribeCluster: the brokers, optionally with fenced ones (KIP-700, KIP-1073).
 
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use protocol::describe_cluster_response::DescribeClusterBroker;
-use protocol::{
-    DecodeError, DescribeClusterRequest, DescribeClusterResponse, ErrorCode, RequestFrame, Str,
-};
+use protocol::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode, RequestFrame, Str};
 
 /// Values of `endpoint_type`.
 const BROKERS: i8 = 1;
@@ -15,7 +13,7 @@ const CONTROLLERS: i8 = 2;
 pub(crate) const API: Api =
     Api { audit: Audit::Exempt, descriptor: network::apis::DESCRIBE_CLUSTER, handle };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeClusterRequest = frame.body()?;
     let (setup, now_ms) = (exchange.cx.setup, exchange.cx.now.wall_ms);
     let recording = network::describe_recording(&request, exchange.access(), |query| {

@@ -1,12 +1,12 @@
 //! DescribeConfigs, by the configuration of this node. Tools request all topics at once.
 
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use controller::{DescribeBudget, OwnConfig, PerResource};
 use io_api::Tunable;
 use protocol::describe_configs_request::DescribeConfigsResource;
-use protocol::{DecodeError, DescribeConfigsRequest, RequestFrame};
+use protocol::{DescribeConfigsRequest, RequestFrame};
 
 use crate::slices::Slices;
 
@@ -21,7 +21,7 @@ type Rest = Slices<DescribeConfigsResource, (DescribeConfigsRequest, DescribeBud
 pub(crate) const API: Api =
     Api { audit: Audit::Exempt, descriptor: network::apis::DESCRIBE_CONFIGS, handle };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: DescribeConfigsRequest = frame.body()?;
     let resources = std::mem::take(&mut request.resources);
     // Other requests are admitted while the response grows.

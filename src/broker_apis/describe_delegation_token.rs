@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use controller::Tokens;
 use network::descriptor;
-use protocol::{DecodeError, DescribeDelegationTokenRequest, RequestFrame};
+use protocol::{DescribeDelegationTokenRequest, RequestFrame};
 
 use crate::image_queries::query;
 
@@ -23,7 +23,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let config = Arc::clone(&exchange.cx.setup.config);
     let (now_ms, version) = (exchange.cx.now.wall_ms, frame.version);
     query(

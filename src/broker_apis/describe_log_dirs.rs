@@ -5,7 +5,7 @@ mod traffic;
 
 use acl::Access;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
@@ -22,8 +22,7 @@ use protocol::extensions::{COPY_STATUS_TAG, FULL_DIRECTORY_TAG, TRAFFIC_TAG};
 use protocol::node_facts::{LastUse, Release};
 use protocol::repair::LogCondition;
 use protocol::{
-    DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
-    UnknownTags,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str, UnknownTags,
 };
 use shard_messages::LogSize;
 use shard_messages::typed::LogSizes;
@@ -49,7 +48,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeLogDirsRequest = frame.body()?;
     if let Some(request) = PageRequest::read(&request.unknown_tags) {
         list_clients(exchange, request);

@@ -6,7 +6,7 @@ use acl::Access;
 use acl::Operation::Read;
 use acl::Resource::Topic;
 use base::{PartitionIndex, SortedMap, SortedSet};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -14,9 +14,7 @@ use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
-use protocol::{
-    DecodeError, DescribeProducersRequest, DescribeProducersResponse, ErrorCode, RequestFrame, Str,
-};
+use protocol::{DescribeProducersRequest, DescribeProducersResponse, ErrorCode, RequestFrame, Str};
 use shard_messages::{ActiveProducer, DescribeProducers};
 
 pub(crate) const API: Api = Api {
@@ -28,7 +26,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeProducersRequest = frame.body()?;
     if request.topics.first().and_then(verify::requested).is_some() {
         verify::handle(exchange, request);

@@ -6,7 +6,7 @@ use acl::{Operation, Resource};
 use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
 use broker_services::cluster::{Destination, Route};
 use broker_services::share::LATEST;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
@@ -21,8 +21,8 @@ use protocol::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use protocol::{
-    DecodeError, DescribeShareGroupOffsetsRequest as Request,
-    DescribeShareGroupOffsetsResponse as Response, ErrorCode, RequestFrame, Str,
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response,
+    ErrorCode, RequestFrame, Str,
 };
 use shard_messages::typed::{ListSharePartitions, ToShareGroup};
 use shard_messages::{ListOffset, RemotePartition};
@@ -54,7 +54,7 @@ type Progress = (Row, i64);
 /// The groups behind the current slice. Its state has the ids whose partitions were all listed.
 type Rest = Box<Slices<RequestedGroup, SortedSet<Str>>>;
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: Request = frame.body()?;
     Slices::start(exchange, request.groups, ENTRIES_PER_SLICE, SortedSet::new(), list_partitions);
     Ok(())

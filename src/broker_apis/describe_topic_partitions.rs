@@ -5,7 +5,7 @@ use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::{CompactSort, PartitionIndex};
 use broker_replicas::topics;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use network::{RequestError, descriptor};
@@ -13,8 +13,7 @@ use protocol::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use protocol::{
-    DecodeError, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ErrorCode,
-    RequestFrame, Str,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ErrorCode, RequestFrame, Str,
 };
 
 use crate::image_queries::query;
@@ -34,7 +33,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeTopicPartitionsRequest = frame.body()?;
     let left = limit(exchange, request.response_partition_limit);
     query(

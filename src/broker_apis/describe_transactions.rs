@@ -3,15 +3,13 @@
 use acl::Operation::Describe;
 use acl::Resource::{Topic, TransactionalId};
 use broker_replicas::topics::TRANSACTIONS_TOPIC;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use network::{RequestError, descriptor};
 use protocol::describe_transactions_response::TransactionState;
-use protocol::{
-    DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame, Str,
-};
+use protocol::{DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame, Str};
 
 use crate::slices::{ENTRIES_PER_SLICE, Slices};
 use crate::transactions::{error_reply, route_to};
@@ -26,7 +24,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeTransactionsRequest = frame.body()?;
     Slices::start(exchange, request.transactional_ids, ENTRIES_PER_SLICE, (), describe_slice);
     Ok(())

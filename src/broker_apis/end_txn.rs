@@ -2,11 +2,11 @@
 
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use network::descriptor;
-use protocol::{DecodeError, EndTxnRequest, EndTxnResponse, ErrorCode, RequestFrame};
+use protocol::{EndTxnRequest, EndTxnResponse, ErrorCode, RequestFrame};
 use txn::{EndTxn, Producer, Request, TransactionVersion};
 
 use crate::transactions::{fencing_error, request_producer};
@@ -19,11 +19,9 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: EndTxnRequest = frame.body()?;
-    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id) {
-        return Ok(());
-    }
+    exchange.access().check(Write, TransactionalId, &request.transactional_id)?;
     let end = EndTxn {
         transactional_id: request.transactional_id.clone(),
         producer: Producer::new(request.producer_id, request.producer_epoch),

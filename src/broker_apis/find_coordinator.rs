@@ -5,15 +5,14 @@ use acl::Operation::{ClusterAction, Describe};
 use acl::{Access, Resource};
 use base::{Duration, PartitionIndex};
 use broker_replicas::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
 use protocol::{
-    DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, RequestFrame, Str,
-    static_str,
+    ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, RequestFrame, Str, static_str,
 };
 use shard_messages::typed::NoRequest;
 use share_state::ShareKey;
@@ -47,7 +46,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: FindCoordinatorRequest = frame.body()?;
     dismissal::on_find_coordinator(exchange);
     let (topic, resource) = match request.key_type {
@@ -56,8 +55,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         SHARE if frame.version >= SHARE_FIRST_VERSION => (SHARE_TOPIC, Resource::Cluster),
         _ => {
             let message = "this version of the request has no such key type";
-            exchange.fail(frame, ErrorCode::INVALID_REQUEST, Some(message));
-            return Ok(());
+            return Err(Refusal::new(ErrorCode::INVALID_REQUEST, message));
         }
     };
     let lookup = Lookup { request, topic, resource };

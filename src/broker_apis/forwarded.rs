@@ -1,18 +1,19 @@
 //! Forwarding to the active controller, through this node's quorum shard.
 
 use acl::Access;
+use broker_shard::handlers::apis::Refusal;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
 use bytes::Bytes;
 use network::{ErrorTally, PeerResponse, RequestContext};
-use protocol::{DecodeError, RequestFrame};
+use protocol::RequestFrame;
 use shard_messages::typed::ToQuorum;
 
 /// About the size of a short entry in a response.
 const ENTRY_BYTES: usize = 8;
 
 /// Forwards the request and its response without decoding either.
-pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request = ToQuorum((frame.clone(), exchange.caller()));
     exchange.send_and_wait(exchange.cx.setup.quorum, request, |exchange, response| {
         let frame = match response {

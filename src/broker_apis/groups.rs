@@ -3,7 +3,7 @@
 
 use acl::{Access, Operation, Resource};
 use broker_replicas::topics::OFFSETS_TOPIC;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit, LeaveLog};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -12,10 +12,10 @@ use network::{RequestError, descriptor};
 use protocol::list_groups_response::ListedGroup;
 use protocol::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::{
-    DecodeError, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, RequestFrame, Str, SyncGroupRequest,
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
+    ListGroupsResponse, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, RequestFrame,
+    Str, SyncGroupRequest,
 };
 use shard_messages::typed::FetchOffsets;
 
@@ -32,9 +32,7 @@ macro_rules! group_api {
         group_api!($request, $class, [$operation on Group], Exempt, |exchange, frame| {
             let request: $request = frame.body()?;
             let group = request.group_id.clone();
-            if exchange.denies(frame, Operation::$operation, Resource::Group, &group) {
-                return Ok(());
-            }
+            exchange.access().check(Operation::$operation, Resource::Group, &group)?;
             send_to_group(exchange, &group, request, |it, reply| it.respond::<$request>(reply));
             Ok(())
         })
@@ -89,12 +87,10 @@ fn fetch_offsets_error(
     group::join_offset_fetch(error.version, replies.collect())
 }
 
-fn leave(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn leave(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: LeaveGroupRequest = frame.body()?;
     let group = request.group_id.clone();
-    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
-        return Ok(());
-    }
+    exchange.access().check(Operation::Read, Resource::Group, &group)?;
     let log = LeaveLog::new(exchange);
     let audit = move |_: Access<'_>| {
         audit_leave(&log, &request);
@@ -124,12 +120,10 @@ fn audit_leave(log: &LeaveLog, request: &LeaveGroupRequest) {
     log.log(members.clone().all(is_own), changes);
 }
 
-fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: OffsetCommitRequest = frame.body()?;
     let group = request.group_id.clone();
-    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
-        return Ok(());
-    }
+    exchange.access().check(Operation::Read, Resource::Group, &group)?;
     let denied = take_denied_commits(exchange, &mut request);
     if request.generation_id_or_member_epoch < 0 {
         audit_commit(exchange, &request);
@@ -159,12 +153,10 @@ fn audit_commit(exchange: &mut Exchange<'_>, request: &OffsetCommitRequest) {
     }
 }
 
-fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: OffsetDeleteRequest = frame.body()?;
     let group = request.group_id.clone();
-    if exchange.denies(frame, Operation::Delete, Resource::Group, &group) {
-        return Ok(());
-    }
+    exchange.access().check(Operation::Delete, Resource::Group, &group)?;
     let denied = take_denied_deletions(exchange, &mut request);
     audit::log_offsets(exchange, "delete", &group, request.topics.iter().map(|it| &*it.name));
     send_to_group(exchange, &group, request, |exchange, mut response| {
@@ -177,7 +169,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
 }
 
 /// OffsetFetch, of one group or several.
-fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: OffsetFetchRequest = frame.body()?;
     let (state, version) = (request.require_stable, frame.version);
     let split = move |_: Access<'_>| {
@@ -225,7 +217,7 @@ fn fetch_offsets_slice(
 }
 
 /// ListGroups: all groups of all coordinators of this broker.
-fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request = group::reduce_list_filters(&frame.body()?);
     let led = exchange.cx.led_partitions(OFFSETS_TOPIC);
     let parts = led.map(|index| GroupRoute::to_partition(exchange, index, request.clone()));
@@ -257,7 +249,7 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
     Ok(())
 }
 
-fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeGroupsRequest = frame.body()?;
     let details =
         Details { authorized_operations: request.include_authorized_operations, topology: false };
@@ -285,7 +277,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSli
     });
 }
 
-fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DeleteGroupsRequest = frame.body()?;
     for_each_slice(exchange, request.groups_names, Details::default(), delete_slice);
     Ok(())

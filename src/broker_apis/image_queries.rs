@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::Access;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -11,7 +11,7 @@ use metadata::Image;
 use network::{RequestError, descriptor};
 use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use protocol::{
-    DecodeError, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
+    DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
     DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest, Request,
     RequestFrame,
 };
@@ -43,10 +43,7 @@ pub(crate) const CONFIG_RESOURCES: Api = Api {
     handle: list_config_resources,
 };
 
-fn list_config_resources(
-    exchange: &mut Exchange<'_>,
-    frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+fn list_config_resources(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let image = exchange.cx.image.expect("there is an image before there are connections");
     let response = image.list_config_resources(&frame.body()?, frame.version);
     // Other requests are admitted while it is encoded.
@@ -78,7 +75,7 @@ pub(crate) fn query<R: Request>(
 fn describe_client_quotas(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+) -> Result<(), Refusal> {
     query(
         exchange,
         frame,
@@ -92,7 +89,7 @@ fn describe_client_quotas(
 fn describe_scram_credentials(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+) -> Result<(), Refusal> {
     query(
         exchange,
         frame,

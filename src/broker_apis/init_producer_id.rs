@@ -3,13 +3,11 @@
 use acl::Operation::{IdempotentWrite, Write};
 use acl::Resource::{Cluster, Topic, TransactionalId};
 use acl::{Access, CLUSTER_NAME};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use network::{Counter, descriptor};
-use protocol::{
-    DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame,
-};
+use protocol::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame};
 use txn::{InitProducerId, Producer, Request};
 
 use crate::transactions::{allocate_producer_id, fencing_error, request_producer};
@@ -26,7 +24,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: InitProducerIdRequest = frame.body()?;
     if let Err(code) = authorize(exchange.access(), request.transactional_id.as_deref()) {
         respond(exchange, Err(code));

@@ -3,13 +3,13 @@
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex, millis};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use protocol::{DecodeError, ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
+use protocol::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
 use shard_messages::{FoundOffset, ListOffset};
 
 /// `isolation_level` of a consumer that reads only committed records.
@@ -36,7 +36,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ListOffsetsRequest = frame.body()?;
     let version = frame.version;
     let read_committed = request.isolation_level == READ_COMMITTED;

@@ -3,14 +3,12 @@
 use acl::Operation::Describe;
 use acl::Resource::TransactionalId;
 use broker_replicas::topics::TRANSACTIONS_TOPIC;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out;
 use network::descriptor;
-use protocol::{
-    DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,
-};
+use protocol::{ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame};
 use txn::ListFilter;
 
 use crate::listing::respond_filtered;
@@ -25,15 +23,9 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ListTransactionsRequest = frame.body()?;
-    let filter = match ListFilter::new(&request) {
-        Ok(filter) => filter,
-        Err(code) => {
-            exchange.fail(frame, code, None);
-            return Ok(());
-        }
-    };
+    let filter = ListFilter::new(&request)?;
     let unknown_state_filters = txn::unknown_states(&request);
     let parts: Vec<_> = exchange
         .cx

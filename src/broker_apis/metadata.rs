@@ -9,7 +9,7 @@ use acl::Operation::Describe;
 use acl::{Access, Resource};
 use base::{Duration, NodeId, PartitionIndex, SortedSet, TopicId};
 use broker_replicas::topics::{is_internal, is_valid_name};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::Exchange;
@@ -44,12 +44,11 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request = decoded(frame)?;
     let lacks_name = |it: &MetadataRequestTopic| it.name.is_none() || !it.topic_id.is_zero();
     if frame.version < TOPIC_IDS_FIRST_VERSION && request.topics.iter().flatten().any(lacks_name) {
-        exchange.fail(frame, ErrorCode::INVALID_REQUEST, None);
-        return Ok(());
+        return Err(ErrorCode::INVALID_REQUEST.into());
     }
     let view = exchange.cx.view.expect("there is an image before there are connections");
     let Some(withheld) = dismissal::withheld_leaders(exchange) else {

@@ -3,14 +3,14 @@
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, descriptor};
 use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use protocol::{
-    DecodeError, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
+    ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
 };
 use shard_messages::{EpochEnd, FindEpochEnd};
 
@@ -24,7 +24,7 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: OffsetForLeaderEpochRequest = frame.body()?;
     let is_broker = exchange.access().quiet().allows_cluster(ClusterAction);
     let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {

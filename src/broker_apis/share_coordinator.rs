@@ -5,7 +5,7 @@ use std::vec::IntoIter;
 
 use base::{PartitionIndex, TopicId};
 use broker_services::share::state_partition;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::{Route, fan_out};
@@ -13,7 +13,7 @@ use broker_shard::handlers::stages::next_stage;
 use io_api::Tunable;
 use network::{RequestError, descriptor};
 use protocol::{
-    DecodeError, DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
+    DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
     WriteShareGroupStateRequest,
 };
@@ -43,10 +43,7 @@ pub(crate) const WRITE: Api = api!(WriteShareGroupStateRequest);
 pub(crate) const DELETE: Api = api!(DeleteShareGroupStateRequest);
 pub(crate) const SUMMARY: Api = api!(ReadShareGroupStateSummaryRequest);
 
-fn handle<R: StateApi>(
-    exchange: &mut Exchange<'_>,
-    frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+fn handle<R: StateApi>(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: R = frame.body()?;
     let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
     let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(R::from_rows(rows));

@@ -2,7 +2,7 @@
 //! (KIP-932).
 
 use acl::{Access, Operation, Resource};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -14,9 +14,9 @@ use protocol::alter_share_group_offsets_response::{
 use protocol::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use protocol::share_group_describe_response::DescribedGroup;
 use protocol::{
-    AlterShareGroupOffsetsRequest, DecodeError, DeleteShareGroupOffsetsRequest, ErrorCode,
-    RequestFrame, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, Str,
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, ErrorCode, RequestFrame,
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, Str,
 };
 use shard_messages::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
 
@@ -72,13 +72,10 @@ pub(crate) fn check_group(
     exchange.access().check(operation, Resource::Group, group)
 }
 
-fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: ShareGroupHeartbeatRequest = frame.body()?;
     let group = request.group_id.clone();
-    if let Err(code) = check_group(exchange, Operation::Read, &group) {
-        exchange.fail(frame, code, None);
-        return Ok(());
-    }
+    check_group(exchange, Operation::Read, &group)?;
     let check = move |access: Access<'_>| {
         check_subscription(access, &mut request.subscribed_topic_names).map(|()| request)
     };
@@ -95,7 +92,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
     Ok(())
 }
 
-fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ShareGroupDescribeRequest = frame.body()?;
     let details =
         Details { authorized_operations: request.include_authorized_operations, topology: false };
@@ -135,13 +132,10 @@ impl Description for DescribedGroup {
     }
 }
 
-fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: AlterShareGroupOffsetsRequest = frame.body()?;
     let group = request.group_id.clone();
-    if let Err(code) = check_group(exchange, Operation::Read, &group) {
-        exchange.fail(frame, code, None);
-        return Ok(());
-    }
+    check_group(exchange, Operation::Read, &group)?;
     let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
     let denied = denied.map(|topic| {
         let partitions =
@@ -169,13 +163,10 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
     Ok(())
 }
 
-fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: DeleteShareGroupOffsetsRequest = frame.body()?;
     let group = request.group_id.clone();
-    if let Err(code) = check_group(exchange, Operation::Delete, &group) {
-        exchange.fail(frame, code, None);
-        return Ok(());
-    }
+    check_group(exchange, Operation::Delete, &group)?;
     let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
     let denied = denied.map(|topic| DeleteShareGroupOffsetsResponseTopic {
         topic_name: topic.topic_name,

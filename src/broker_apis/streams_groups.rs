@@ -3,7 +3,7 @@
 use acl::{Operation, Resource};
 use base::millis;
 use broker_replicas::topics;
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use group::{GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
@@ -11,8 +11,8 @@ use network::descriptor;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::streams_group_describe_response::DescribedGroup;
 use protocol::{
-    DecodeError, ErrorCode, RequestFrame, Str, StreamsGroupDescribeRequest,
-    StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    ErrorCode, RequestFrame, Str, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 use shard_messages::typed::{DescribeStreamsGroup, TypedRequest};
 
@@ -54,12 +54,9 @@ macro_rules! topic_names {
     };
 }
 
-fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: StreamsGroupHeartbeatRequest = frame.body()?;
-    if let Err((code, message)) = admit(exchange, &request) {
-        exchange.fail(frame, code, message.as_deref());
-        return Ok(());
-    }
+    admit(exchange, &request)?;
     let (group, client_id) = (request.group_id.clone(), frame.client_id.clone());
     send_to_group(exchange, &group, Box::new(request), move |exchange, reply| {
         let StreamsHeartbeatReply { mut response, missing_topics } = *reply;
@@ -71,25 +68,22 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
     Ok(())
 }
 
-fn admit(
-    exchange: &Exchange<'_>,
-    request: &StreamsGroupHeartbeatRequest,
-) -> Result<(), (ErrorCode, Option<String>)> {
+fn admit(exchange: &Exchange<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     if !is_enabled(exchange) {
-        return Err((ErrorCode::UNSUPPORTED_VERSION, None));
+        return Err(ErrorCode::UNSUPPORTED_VERSION.into());
     }
     let access = exchange.access();
-    access.check(Operation::Read, Resource::Group, &request.group_id).map_err(|it| (it, None))?;
+    access.check(Operation::Read, Resource::Group, &request.group_id)?;
     let names = || topic_names!(request.topology.iter().flat_map(|it| &it.subtopologies));
     let unusable = names().find_map(|name| match topics::is_internal(name) {
         true => Some(format!("a topology cannot use the broker's topic {name}")),
         false => metadata::topic_name_error(name),
     });
-    if unusable.is_some() {
-        return Err((ErrorCode::STREAMS_INVALID_TOPOLOGY, unusable));
+    if let Some(message) = unusable {
+        return Err(Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
     }
     let describes = |name: &Str| access.check(Operation::Describe, Resource::Topic, name);
-    names().try_for_each(describes).map_err(|code| (code, None))
+    Ok(names().try_for_each(describes)?)
 }
 
 /// Creates internal topics as the client, and adds to the status why that does not succeed.
@@ -122,11 +116,10 @@ fn create_topics(
     }
 }
 
-fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: StreamsGroupDescribeRequest = frame.body()?;
     if !is_enabled(exchange) {
-        exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
-        return Ok(());
+        return Err(ErrorCode::UNSUPPORTED_VERSION.into());
     }
     let details = Details {
         authorized_operations: request.include_authorized_operations,

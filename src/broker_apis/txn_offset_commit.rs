@@ -4,7 +4,7 @@ use acl::Access;
 use acl::Operation::{Read, Write};
 use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
@@ -16,8 +16,8 @@ use protocol::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use protocol::{
-    DecodeError, ErrorCode, OffsetCommitRequest, OffsetCommitResponse, RequestFrame,
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    ErrorCode, OffsetCommitRequest, OffsetCommitResponse, RequestFrame, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
 };
 
 use crate::group_routing::{error_reply, send_to_group};
@@ -36,13 +36,10 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: TxnOffsetCommitRequest = frame.body()?;
-    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
-        || exchange.denies(frame, Read, Group, &request.group_id)
-    {
-        return Ok(());
-    }
+    exchange.access().check(Write, TransactionalId, &request.transactional_id)?;
+    exchange.access().check(Read, Group, &request.group_id)?;
     let elements = frame.decoded_elements();
     compute(
         exchange,

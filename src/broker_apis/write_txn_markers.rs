@@ -1,7 +1,7 @@
 //! WriteTxnMarkers: each partition's owner appends a commit or abort marker and replicates it.
 
 use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
@@ -9,9 +9,7 @@ use network::{RequestError, Sender, descriptor};
 use protocol::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use protocol::{
-    DecodeError, ErrorCode, RequestFrame, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
+use protocol::{ErrorCode, RequestFrame, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use shard_messages::WriteMarker;
 
 pub(crate) const API: Api = Api {
@@ -29,7 +27,7 @@ const AUDITED_PARTITIONS_MAX: usize = 512;
 /// A marker and a topic, with one `T` for each partition.
 type Topic<T> = ((WriteMarker, Str), Vec<T>);
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: WriteTxnMarkersRequest = frame.body()?;
     audit_markers(exchange, &request);
     fan_out_topics(

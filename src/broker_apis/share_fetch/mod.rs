@@ -7,15 +7,14 @@ use std::sync::Arc;
 
 use acl::Operation;
 use base::{Instant, PartitionIndex, ShardId, SortedMap, TopicId};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
 use network::descriptor;
 use protocol::{
-    DecodeError, ErrorCode, RequestFrame, ShareAcknowledgeRequest, ShareFetchRequest,
-    ShareFetchResponse, Str,
+    ErrorCode, RequestFrame, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse, Str,
 };
 use response::Response;
 use shard_messages::typed::NoRequest;
@@ -51,15 +50,6 @@ pub(super) const ACKNOWLEDGE: Api = Api {
     handle: handle_acknowledge,
 };
 
-/// An error of the whole request.
-struct Failure(ErrorCode, Option<&'static str>);
-
-impl From<ErrorCode> for Failure {
-    fn from(code: ErrorCode) -> Self {
-        Self(code, None)
-    }
-}
-
 /// The acknowledgements of a request, by partition.
 type Acknowledged = SortedMap<PartitionKey, Result<Acknowledgements, AcknowledgeError>>;
 
@@ -86,25 +76,24 @@ macro_rules! acknowledgements_of {
     }};
 }
 
-fn handle_fetch(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle_fetch(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ShareFetchRequest = frame.body()?;
     let until = exchange.cx.now.mono + base::millis(request.max_wait_ms);
     match fetch(exchange, &request, until) {
-        Ok(()) => {}
-        Err(Failure(ErrorCode::SHARE_SESSION_LIMIT_REACHED, _)) => {
+        Err(Refusal::Failed(ErrorCode::SHARE_SESSION_LIMIT_REACHED, _)) => {
             exchange.set_timer(until);
             exchange.wait(Box::new(SessionLimitReached));
+            Ok(())
         }
-        Err(Failure(code, message)) => exchange.fail(frame, code, message),
+        result => result,
     }
-    Ok(())
 }
 
 fn fetch(
     exchange: &mut Exchange<'_>,
     request: &ShareFetchRequest,
     until: Instant,
-) -> Result<(), Failure> {
+) -> Result<(), Refusal> {
     let quota_bytes_max = exchange.start_consumer_fetch(request.max_wait_ms).max(1);
     exchange.count_rack(None);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
@@ -152,7 +141,7 @@ fn fetch(
     Ok(())
 }
 
-fn check_fetch(request: &ShareFetchRequest, has_acknowledgements: bool) -> Result<(), Failure> {
+fn check_fetch(request: &ShareFetchRequest, has_acknowledgements: bool) -> Result<(), Refusal> {
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     let message = if request.is_renew_ack && limits != [0; 4] {
         "A request that renews locks needs MaxBytes, MinBytes, MaxRecords and MaxWaitMs of 0."
@@ -163,36 +152,26 @@ fn check_fetch(request: &ShareFetchRequest, has_acknowledgements: bool) -> Resul
     } else {
         return Ok(());
     };
-    Err(Failure(ErrorCode::INVALID_REQUEST, Some(message)))
+    Err(Refusal::new(ErrorCode::INVALID_REQUEST, message))
 }
 
-fn handle_acknowledge(
-    exchange: &mut Exchange<'_>,
-    frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+fn handle_acknowledge(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ShareAcknowledgeRequest = frame.body()?;
     let epoch = request.share_session_epoch;
     exchange.start_consumer_fetch(0);
-    let member = member_of(exchange, &request.group_id, &request.member_id).and_then(|member| {
-        exchange.caches.share_sessions.resume(&member, epoch)?;
-        Ok(member)
-    });
-    match member {
-        Ok(member) => {
-            let mut acknowledged = acknowledgements_of!(request);
-            for topic in &request.topics {
-                for it in &topic.partitions {
-                    let entry = acknowledged.entry(key_of(topic.topic_id, it.partition_index));
-                    entry.or_insert_with(|| Ok(Acknowledgements::default()));
-                }
-            }
-            let response = Response::to_acknowledge();
-            let mut delivery = Delivery::new(member, response, epoch == FINAL_EPOCH);
-            acknowledge(exchange, &mut delivery, acknowledged);
-            delivery.start(exchange);
+    let member = member_of(exchange, &request.group_id, &request.member_id)?;
+    exchange.caches.share_sessions.resume(&member, epoch)?;
+    let mut acknowledged = acknowledgements_of!(request);
+    for topic in &request.topics {
+        for it in &topic.partitions {
+            let entry = acknowledged.entry(key_of(topic.topic_id, it.partition_index));
+            entry.or_insert_with(|| Ok(Acknowledgements::default()));
         }
-        Err(Failure(code, message)) => exchange.fail(frame, code, message),
     }
+    let response = Response::to_acknowledge();
+    let mut delivery = Delivery::new(member, response, epoch == FINAL_EPOCH);
+    acknowledge(exchange, &mut delivery, acknowledged);
+    delivery.start(exchange);
     Ok(())
 }
 
@@ -200,13 +179,13 @@ fn member_of(
     exchange: &Exchange<'_>,
     group: &Option<Str>,
     id: &Option<Str>,
-) -> Result<ShareMember, Failure> {
-    let invalid = |message| Failure(ErrorCode::INVALID_REQUEST, Some(message));
-    let group = group.as_deref().ok_or(invalid("The group id is missing."))?;
+) -> Result<ShareMember, Refusal> {
+    let invalid = |message| Refusal::new(ErrorCode::INVALID_REQUEST, message);
+    let group = group.as_deref().ok_or_else(|| invalid("The group id is missing."))?;
     check_group(exchange, Operation::Read, group)?;
     let is_valid = |id: &&str| (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count());
     let id = id.as_deref().filter(is_valid);
-    let id = id.ok_or(invalid("The member id needs 1 to 36 characters."))?;
+    let id = id.ok_or_else(|| invalid("The member id needs 1 to 36 characters."))?;
     Ok(ShareMember { group: Arc::from(group), id: Arc::from(id) })
 }
 

@@ -647,19 +647,6 @@ impl Exchange<'_> {
         self.respond_encoded(self.request().api.error_response(frame, code, message));
     }
 
-    /// Fails the whole request and returns true unless the client has the permission.
-    #[must_use]
-    pub fn denies(
-        &mut self,
-        frame: &RequestFrame,
-        operation: Operation,
-        resource: Resource,
-        name: &str,
-    ) -> bool {
-        let result = self.access().check(operation, resource, name);
-        result.inspect_err(|code| self.fail(frame, *code, None)).is_err()
-    }
-
     /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
     pub fn respond_encoded(&mut self, response: Result<Bytes, String>) {
         match response {

@@ -6,14 +6,51 @@ pub mod produce;
 use acl::Access;
 use base::CompactSort;
 use network::ApiDescriptor;
-use protocol::{ApiKey, DecodeError, RequestFrame};
+use protocol::{ApiKey, DecodeError, ErrorCode, RequestFrame};
 
 use super::audit::Audit;
 use super::exchange::Exchange;
 use super::exchange::offload::offload;
 
-/// Starts a request. A decoding error closes the connection.
-pub type Handler = fn(&mut Exchange<'_>, &RequestFrame) -> Result<(), DecodeError>;
+/// Starts a request.
+pub type Handler = fn(&mut Exchange<'_>, &RequestFrame) -> Result<(), Refusal>;
+
+/// Why a handler has not started its request.
+#[derive(Debug)]
+pub enum Refusal {
+    /// The connection is closed.
+    Malformed(DecodeError),
+    /// The whole request fails with its API's error response, which may have a message.
+    Failed(ErrorCode, Option<Box<str>>),
+}
+
+const _: () = assert!(size_of::<Refusal>() == size_of::<DecodeError>(), "Produce returns it");
+
+impl Refusal {
+    pub fn new(code: ErrorCode, message: impl Into<Box<str>>) -> Self {
+        Self::Failed(code, Some(message.into()))
+    }
+
+    #[cold]
+    fn apply(self, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
+        match self {
+            Self::Malformed(error) => exchange.close_malformed(error),
+            Self::Failed(code, message) => exchange.fail(frame, code, message.as_deref()),
+        }
+    }
+}
+
+impl From<DecodeError> for Refusal {
+    fn from(error: DecodeError) -> Self {
+        Self::Malformed(error)
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self::Failed(code, None)
+    }
+}
 
 #[derive(Debug)]
 pub struct Api {
@@ -66,8 +103,8 @@ impl ApiTable {
 
 #[inline]
 fn run(handle: Handler, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
-    if let Err(error) = handle(exchange, frame) {
-        exchange.close_malformed(error);
+    if let Err(refusal) = handle(exchange, frame) {
+        refusal.apply(exchange, frame);
     }
     exchange.charge_decoded(frame.decoded_elements());
 }

@@ -14,14 +14,14 @@ use broker_replicas::rejections::BatchSequence;
 use broker_replicas::topics::is_internal;
 use bytes::Bytes;
 use network::{Counter, RequestError, Sender, TopicAccess, descriptor};
-use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
+use protocol::{ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
 use shard_messages::{
     AppendPartition, AppendRequest, Appended, ProducerOrigin, RequiredAcks, Transaction,
 };
 use telemetry::TopicCounters;
 
-use super::Api;
+use super::{Api, Refusal};
 use crate::handlers::audit::{self, Audit};
 use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use crate::handlers::fan_out::time_out;
@@ -49,7 +49,7 @@ pub const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut pending = exchange.caches.spare_produces.take();
     let elements_max = exchange.caches.inline_elements_max;
     let Some(decoded) = frame.decode_within(elements_max, |it| pending.request.decode(it)) else {

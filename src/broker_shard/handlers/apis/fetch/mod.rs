@@ -24,7 +24,7 @@ use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame
 use shard_messages::{FetchMode, FetchSource, Fetched, PartitionKey, ReadCause};
 
 use self::caller::{Caller, is_kafka_broker};
-use super::Api;
+use super::{Api, Refusal};
 use crate::handlers::audit::Audit;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::exchange::offload::offload;
@@ -46,7 +46,7 @@ pub const API: Api = Api {
     handle,
 };
 
-fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let partitions = exchange.caches.spare_fetches.positions.take();
     let mut request = Fetch { partitions, ..Fetch::default() };
     if frame.elements_bound() <= exchange.caches.inline_elements_max {

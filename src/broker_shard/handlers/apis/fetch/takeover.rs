@@ -30,8 +30,8 @@ impl Continuation for Takeover {
         exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
         if is_adopted != Ok(true) {
             exchange.fail(&self.0, is_adopted.err().unwrap_or(NOT_FOUND), None);
-        } else if let Err(error) = super::handle(exchange, &self.0) {
-            exchange.close(Some(&error.to_string()));
+        } else if let Err(refusal) = super::handle(exchange, &self.0) {
+            refusal.apply(exchange, &self.0);
         }
     }
 
