@@ -27,7 +27,11 @@ pub(crate) struct Slices<T, S> {
     handle: Handle<T, S>,
     remaining: IntoIter<T>,
     slice_len: usize,
-    results: Results,
+    /// The number of results so far, and their bytes.
+    count: usize,
+    encoded: Vec<Bytes>,
+    /// The response without results. The first slice sets it.
+    frame: Option<EmptyFrame>,
 }
 
 impl<T: 'static, S: 'static> Slices<T, S> {
@@ -39,30 +43,52 @@ impl<T: 'static, S: 'static> Slices<T, S> {
         handle: Handle<T, S>,
     ) {
         let slice_len = slice_len.count(exchange.cx.setup.tuning);
-        let (remaining, results) = (entries.into_iter(), Results::default());
-        Box::new(Self { state, handle, remaining, slice_len, results }).handle_next(exchange);
+        let (remaining, encoded) = (entries.into_iter(), Vec::new());
+        let slices = Self { state, handle, remaining, slice_len, count: 0, encoded, frame: None };
+        Box::new(slices).handle_next(exchange);
     }
 
     /// Takes the response to the current slice, and sends all results after the last.
     pub(crate) fn respond<R: Request<Response: Default>>(
-        self: Box<Self>,
+        mut self: Box<Self>,
         exchange: &mut Exchange<'_>,
         response: R::Response,
     ) {
-        if self.remaining.len() == 0 && self.results.encoded.is_empty() {
+        if self.remaining.len() == 0 && self.encoded.is_empty() {
             return exchange.respond::<R>(response);
         }
         exchange.count_errors::<R>(&response);
-        let RequestContext { correlation_id, version, .. } = *exchange.request();
-        let encode = |it: &R::Response| encode_response::<R>(correlation_id, version, it);
-        let empty = self.results.frame.is_none().then(|| encode(&R::Response::default()));
-        self.add(exchange, (empty, encode(&response)));
+        match self.add::<R>(exchange.request(), &response) {
+            Err(error) => exchange.close(Some(&error.to_string())),
+            Ok(frame) if self.remaining.len() == 0 => {
+                frame.respond(exchange, self.count, self.encoded)
+            }
+            Ok(frame) => {
+                self.frame = Some(frame);
+                exchange.set_timer(exchange.cx.now.mono + TURN_PAUSE);
+                exchange.wait(self);
+            }
+        }
     }
 
-    fn add(mut self: Box<Self>, exchange: &mut Exchange<'_>, frames: Frames) {
-        if self.results.add(exchange, frames, self.remaining.len() == 0) {
-            exchange.wait(self);
-        }
+    /// Keeps the encoded results of a slice, and takes the frame around them.
+    fn add<R: Request<Response: Default>>(
+        &mut self,
+        &RequestContext { correlation_id, version, .. }: &RequestContext,
+        response: &R::Response,
+    ) -> Result<EmptyFrame, EncodeError> {
+        let encode = |it: &R::Response| {
+            encode_response::<R>(correlation_id, version, it).map(Encoded::into_bytes)
+        };
+        let empty = match self.frame.take() {
+            Some(frame) => frame,
+            None => EmptyFrame::new(&encode(&Default::default())?, R::API_KEY.is_flexible(version)),
+        };
+        let frame = encode(response)?;
+        let mut array = Reader::new(frame.slice(empty.head.len()..frame.len() - empty.tail.len()));
+        self.count += array.array(empty.is_flexible, "Results").expect("it was just encoded");
+        self.encoded.push(array.rest());
+        Ok(empty)
     }
 
     fn handle_next(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
@@ -76,51 +102,6 @@ impl<T: 'static, S: 'static> Continuation for Slices<T, S> {
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
         self.handle_next(exchange);
-    }
-}
-
-/// For the first slice a response without results, and the response with those of the slice.
-type Frames = (Option<Result<Encoded, EncodeError>>, Result<Encoded, EncodeError>);
-
-/// The array of results, without its length.
-#[derive(Default)]
-struct Results {
-    count: usize,
-    encoded: Vec<Bytes>,
-    frame: Option<EmptyFrame>,
-}
-
-impl Results {
-    /// Returns whether the request waits for its next slice. Otherwise it has ended.
-    fn add(&mut self, exchange: &mut Exchange<'_>, frames: Frames, is_last: bool) -> bool {
-        let RequestContext { api, version, .. } = *exchange.request();
-        match (frames.0.transpose(), frames.1) {
-            (Ok(empty), Ok(slice)) => {
-                if let Some(empty) = empty {
-                    let is_flexible = api.key.is_flexible(version);
-                    self.frame = Some(EmptyFrame::new(&empty.into_bytes(), is_flexible));
-                }
-                self.push(&slice.into_bytes());
-            }
-            (Err(error), _) | (_, Err(error)) => {
-                exchange.close(Some(&error.to_string()));
-                return false;
-            }
-        }
-        if is_last {
-            let Self { count, encoded, frame } = std::mem::take(self);
-            frame.expect("the first slice sets it").respond(exchange, count, encoded);
-        } else {
-            exchange.set_timer(exchange.cx.now.mono + TURN_PAUSE);
-        }
-        !is_last
-    }
-
-    fn push(&mut self, frame: &Bytes) {
-        let empty = self.frame.as_ref().expect("the first slice sets it");
-        let mut array = Reader::new(frame.slice(empty.head.len()..frame.len() - empty.tail.len()));
-        self.count += array.array(empty.is_flexible, "Results").expect("it was just encoded");
-        self.encoded.push(array.rest());
     }
 }
 
