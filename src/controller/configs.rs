@@ -92,22 +92,24 @@ impl ConfigChanges<AlteredResource> {
                 (&*config.name, is_null)
             });
             check_config_keys(keys)?;
-            let target = Target::of(image, resource.resource_type, name)?;
-            if let Kind::Loggers = target.kind {
+            let target = target_of(image, resource.resource_type, name)?;
+            if let ResourceType::BrokerLogger = target.resource_type {
                 check_node(params, name)?;
                 loggers::alter(&mut this.log_levels, configs, request.validate_only)?;
                 return Ok(Vec::new());
             }
-            if let Kind::Broker = target.kind {
+            if let ResourceType::Broker = target.resource_type {
                 let altered = alter_broker(None, image, name, configs)?;
                 return this.broker_records(params, image, &target, altered);
             }
-            let old = pairs_of(image, &target.resource);
+            let old = pairs_of(image, &target);
             let changes = changes_of(configs).map_err(|_| Rejection::WholeRequest)?;
-            let new = match target.kind {
-                Kind::Topic => config::apply_to_topic(&old, &changes),
-                Kind::Group | Kind::ClientMetrics => config::apply_to_values(&old, &changes),
-                Kind::Broker | Kind::Loggers => unreachable!("handled above"),
+            let new = match target.resource_type {
+                ResourceType::Topic => config::apply_to_topic(&old, &changes),
+                ResourceType::Group | ResourceType::ClientMetrics => {
+                    config::apply_to_values(&old, &changes)
+                }
+                ResourceType::Broker | ResourceType::BrokerLogger => unreachable!("handled above"),
             };
             let new = new.map_err(|error| Rejection::ByController(to_api_error(error)))?;
             replace(params, image, &target, &old, &new, &mut this.last)
@@ -146,12 +148,12 @@ impl ConfigChanges<ReplacedResource> {
             if code == ResourceType::BrokerLogger.code() {
                 return Err(Rejection::ByBroker(unknown_type(code)));
             }
-            let target = Target::of(image, code, name)?;
-            if let Kind::Broker = target.kind {
+            let target = target_of(image, code, name)?;
+            if let ResourceType::Broker = target.resource_type {
                 let altered = replace_broker(None, image, name, configs)?;
                 return this.broker_records(params, image, &target, altered);
             }
-            let old = pairs_of(image, &target.resource);
+            let old = pairs_of(image, &target);
             replace(params, image, &target, &old, &values_of(configs), &mut this.last)
         };
         let (records, responses) = self.step(
@@ -246,11 +248,11 @@ impl<T> ConfigChanges<T> {
         &self,
         params: &Params,
         image: &Image,
-        target: &Target,
+        target: &Resource,
         altered: Altered,
     ) -> Result<Vec<VersionedRecord>, Rejection> {
-        check_cordon_route(image, &target.resource, self.route, &altered)
-            .and_then(|()| records_of(params, image, &target.resource, altered))
+        check_cordon_route(image, target, self.route, &altered)
+            .and_then(|()| records_of(params, image, target, altered))
             .map_err(Rejection::ByController)
     }
 }
@@ -425,73 +427,50 @@ pub fn check_config_keys<'a>(
     reject(format!("These configs need a value: {}", nulls.join(", ")))
 }
 
-struct Target {
-    resource: Resource,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Topic,
-    Broker,
-    Group,
-    ClientMetrics,
-    Loggers,
-}
-
-impl Target {
-    fn of(image: &Image, code: i8, name: &str) -> Result<Self, ApiError> {
-        let resource_type = ResourceType::of_code(code).ok_or_else(|| unknown_type(code))?;
-        let kind = match (resource_type, name) {
-            (ResourceType::Topic, _) => Kind::Topic,
-            (ResourceType::Broker, "") => Kind::Broker,
-            (ResourceType::Broker, _) => {
-                let id = NodeId(node_id(name)?);
-                if image.broker(id).is_none() && image.controllers().get(&id).is_none() {
-                    let message = format!("Node {id} has no registration.");
-                    return Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, message));
-                }
-                Kind::Broker
-            }
-            (ResourceType::Group, _) => Kind::Group,
-            (ResourceType::ClientMetrics, _) => Kind::ClientMetrics,
-            (ResourceType::BrokerLogger, _) => Kind::Loggers,
-        };
-        Ok(Self { resource: Resource::new(resource_type, name), kind })
+/// The resource that a request alters. A node must be registered.
+fn target_of(image: &Image, code: i8, name: &str) -> Result<Resource, ApiError> {
+    let resource_type = ResourceType::of_code(code).ok_or_else(|| unknown_type(code))?;
+    if resource_type == ResourceType::Broker && !name.is_empty() {
+        let id = NodeId(node_id(name)?);
+        if image.broker(id).is_none() && image.controllers().get(&id).is_none() {
+            let message = format!("Node {id} has no registration.");
+            return Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, message));
+        }
     }
+    Ok(Resource::new(resource_type, name))
 }
 
 /// The records that replace a resource's configs with `new`.
 fn replace(
     params: &Params,
     image: &Image,
-    target: &Target,
+    target: &Resource,
     old: &Pairs,
     new: &Pairs,
     last: &mut LastValidation,
 ) -> Result<Vec<VersionedRecord>, Rejection> {
-    let name = &*target.resource.name;
+    let name = &*target.name;
     let no_default = |what: &str| {
         let message = format!("A {what} name is required.");
         let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
         Err(Rejection::ByController(error))
     };
-    let altered = match target.kind {
-        Kind::Topic if name.is_empty() => return no_default("topic"),
-        Kind::Topic => {
+    let altered = match target.resource_type {
+        ResourceType::Topic if name.is_empty() => return no_default("topic"),
+        ResourceType::Topic => {
             if let Some(message) = topic_name_error(name) {
                 let error = ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
                 return Err(Rejection::ByController(error));
             }
             last.or_else(old, new, || config::replace_topic(&params.config, old, new))
         }
-        Kind::Group if name.is_empty() => return no_default("group"),
-        Kind::Group => config::replace_group(&params.config, old, new),
-        Kind::ClientMetrics => config::replace_client_metrics(name, old, new),
-        Kind::Broker | Kind::Loggers => unreachable!("handled by the caller"),
+        ResourceType::Group if name.is_empty() => return no_default("group"),
+        ResourceType::Group => config::replace_group(&params.config, old, new),
+        ResourceType::ClientMetrics => config::replace_client_metrics(name, old, new),
+        ResourceType::Broker | ResourceType::BrokerLogger => unreachable!("handled by the caller"),
     };
     let altered = altered.map_err(|error| Rejection::ByController(to_api_error(error)))?;
-    records_of(params, image, &target.resource, altered).map_err(Rejection::ByController)
+    records_of(params, image, target, altered).map_err(Rejection::ByController)
 }
 
 /// The last valid change of a topic's configs. The topics of one request tend to have the same.
