@@ -11,20 +11,9 @@ use crate::descriptor::{ApiDescriptor, RequestError};
 pub static API_VERSIONS: ApiDescriptor =
     descriptor!(ApiVersionsRequest, Local, Handshake, Anyone).used_by_nodes();
 pub static DESCRIBE_CLUSTER: ApiDescriptor =
-    descriptor!(DescribeClusterRequest, Local, Query, Anyone, describe_cluster_error);
+    descriptor!(DescribeClusterRequest, Local, Query, Anyone, with_message);
 pub static DESCRIBE_CONTROLLERS: ApiDescriptor =
-    descriptor!(DescribeClusterRequest, Local, Query, [Alter on Cluster], describe_cluster_error);
-
-fn describe_cluster_error(
-    _: DescribeClusterRequest,
-    error: &RequestError,
-) -> DescribeClusterResponse {
-    DescribeClusterResponse {
-        error_code: error.code,
-        error_message: error.message.clone(),
-        ..Default::default()
-    }
-}
+    descriptor!(DescribeClusterRequest, Local, Query, [Alter on Cluster], with_message);
 
 pub static DESCRIBE_CONFIGS: ApiDescriptor = descriptor!(
     DescribeConfigsRequest, Local, Query,
@@ -116,16 +105,8 @@ fn alter_client_quotas_error(
 pub static UPDATE_FEATURES: ApiDescriptor = descriptor!(
     UpdateFeaturesRequest, Controller, Controller,
     [Alter on Cluster],
-    update_features_error
+    with_message
 );
-
-fn update_features_error(_: UpdateFeaturesRequest, error: &RequestError) -> UpdateFeaturesResponse {
-    UpdateFeaturesResponse {
-        error_code: error.code,
-        error_message: error.message.clone(),
-        ..UpdateFeaturesResponse::default()
-    }
-}
 
 pub static DESCRIBE_QUORUM: ApiDescriptor =
     descriptor!(DescribeQuorumRequest, Controller, Controller, [Describe on Cluster]);

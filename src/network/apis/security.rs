@@ -10,17 +10,9 @@ use crate::descriptor::{ApiDescriptor, RequestError};
 pub static DESCRIBE_ACLS: ApiDescriptor = descriptor!(
     DescribeAclsRequest, Local, Controller,
     [Describe on Cluster],
-    describe_acls_error
+    with_message
 )
 .with_large_response();
-
-fn describe_acls_error(_: DescribeAclsRequest, error: &RequestError) -> DescribeAclsResponse {
-    DescribeAclsResponse {
-        error_code: error.code,
-        error_message: error.message.clone(),
-        ..Default::default()
-    }
-}
 
 pub static CREATE_ACLS: ApiDescriptor =
     descriptor!(CreateAclsRequest, Controller, Controller, [Alter on Cluster], create_acls_error);

@@ -126,17 +126,6 @@ fn alter_partition_reassignments_error(
 pub static LIST_PARTITION_REASSIGNMENTS: ApiDescriptor = descriptor!(
     ListPartitionReassignmentsRequest, Controller, Controller,
     [Describe on Cluster],
-    list_partition_reassignments_error
+    with_message
 )
 .with_large_response();
-
-fn list_partition_reassignments_error(
-    _: ListPartitionReassignmentsRequest,
-    error: &RequestError,
-) -> ListPartitionReassignmentsResponse {
-    ListPartitionReassignmentsResponse {
-        error_code: error.code,
-        error_message: error.message.clone(),
-        ..ListPartitionReassignmentsResponse::default()
-    }
-}
