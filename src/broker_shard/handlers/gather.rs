@@ -4,13 +4,14 @@ use std::iter::Map;
 use std::vec::IntoIter;
 
 use base::ShardId;
+use smart_default::SmartDefault;
 
 /// Labelled outcomes, in request order.
 pub(super) type Outcomes<L, T> = Map<IntoIter<(L, Slot<T>)>, fn((L, Slot<T>)) -> (L, T)>;
 
 /// Parts `P` with labels `L` and outcomes `T`. Its work is linear in the parts, however many owners
 /// they have.
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Gather<L, P, T> {
     slots: Vec<(L, Slot<T>)>,
     /// Sorted by shard.
@@ -32,12 +33,6 @@ struct Owner<P> {
     unsent: Vec<P>,
     /// The index of its last part without an outcome.
     last: Option<usize>,
-}
-
-impl<L, P, T> Default for Gather<L, P, T> {
-    fn default() -> Self {
-        Self { slots: Vec::new(), owners: Vec::new(), owners_left: 0 }
-    }
 }
 
 impl<L, P, T> Gather<L, P, T> {

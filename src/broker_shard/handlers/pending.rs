@@ -12,6 +12,7 @@ use bytes::Bytes;
 use io_api::{Part, SocketId};
 use network::{Class, Routing, Server, ServerSettings};
 use shard_messages::{AppendResult, Progress, Reply, Request};
+use smart_default::SmartDefault;
 
 /// How long a request waits for other shards unless it names a longer timeout. Clients give up
 /// after the same time by default (`request.timeout.ms`).
@@ -38,7 +39,7 @@ pub(super) struct PendingRequests<C> {
     long_polls: MemoryAccount,
 }
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub(super) struct Pending<C> {
     continuation: Option<C>,
     /// When it times out.
@@ -57,22 +58,6 @@ pub(super) struct Pending<C> {
     poll_bytes: Option<usize>,
     /// What its running computation has added to its charge.
     computation_bytes: usize,
-}
-
-impl<C> Default for Pending<C> {
-    fn default() -> Self {
-        Self {
-            continuation: None,
-            timeout: None,
-            timer: None,
-            deadline: None,
-            shards: ShardSet::default(),
-            is_expired: false,
-            fetch_partitions: 0,
-            poll_bytes: None,
-            computation_bytes: 0,
-        }
-    }
 }
 
 /// A bit for each shard. Shards may share a bit: one ignores messages about requests that it lacks.

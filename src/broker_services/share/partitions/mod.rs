@@ -28,6 +28,7 @@ use shard_messages::{
 };
 use share_partition::{Acknowledgements, AcquisitionBudget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
+use smart_default::SmartDefault;
 use telemetry::{DataReport, LedSharePartition, SharePartitionsReport};
 use watches::Watches;
 
@@ -50,9 +51,10 @@ const OFFER_DURATION: Duration = Duration::from_millis(5);
 /// How long a partition without fetches is kept while its group has sessions.
 const IDLE_RETENTION: Duration = Duration::from_secs(300);
 
-#[derive(Debug)]
+#[derive(Debug, SmartDefault)]
 pub struct SharePartitions {
     /// The entries are boxed, because growing the slab would otherwise copy megabytes in one turn.
+    #[default(Slab::new(PARTITIONS_MAX))]
     entries: Slab<Box<Entry>>,
     groups: SortedMap<Arc<str>, Group>,
     by_log: Map<Token, Vec<Token>>,
@@ -89,24 +91,6 @@ struct Entry {
     /// Its parts of the shard's counts.
     in_flight_records: u64,
     expired_locks: u64,
-}
-
-impl Default for SharePartitions {
-    fn default() -> Self {
-        Self {
-            entries: Slab::new(PARTITIONS_MAX),
-            groups: SortedMap::new(),
-            by_log: Map::default(),
-            changed: VecDeque::new(),
-            timers: Timers::default(),
-            watches: Watches::default(),
-            reads: Reads::default(),
-            confirmations: Confirmations::default(),
-            letters: Map::default(),
-            next_letter_tag: 0,
-            counters: SharePartitionsReport::default(),
-        }
-    }
 }
 
 /// Requests.
