@@ -1,11 +1,9 @@
 //! Delegation tokens (KIP-48, KIP-373).
 
-use std::sync::Arc;
-
 use acl::{Access, Operation, Resource};
 use base::{Principal, SortedSet, Uuid};
 use config::BrokerConfig;
-use metadata::{DelegationToken, Image};
+use metadata::Image;
 use protocol::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -90,8 +88,8 @@ impl Tokens<'_> {
         response.issue_timestamp_ms = token.issue_timestamp;
         response.expiry_timestamp_ms = token.expiration_timestamp;
         response.max_timestamp_ms = token.max_timestamp;
-        (response.token_id, response.hmac) = ((&*token.token_id).into(), key.hmac(&token.token_id));
-        Proposal::new(vec![record(&token, token.expiration_timestamp)], response)
+        (response.token_id, response.hmac) = (token.token_id.clone(), key.hmac(&token.token_id));
+        Proposal::new(vec![v0(token)], response)
     }
 
     /// RenewDelegationToken.
@@ -155,7 +153,7 @@ impl Tokens<'_> {
         id: Uuid,
         owner: &Principal,
         request: &CreateDelegationTokenRequest,
-    ) -> Result<(TokenKey, DelegationToken), ErrorCode> {
+    ) -> Result<(TokenKey, DelegationTokenRecord), ErrorCode> {
         let requester = self.access.principal();
         if may_manage_tokens(requester)
             && owner != requester
@@ -174,14 +172,15 @@ impl Tokens<'_> {
         let lifetime_ms = capped(request.max_lifetime_ms, config.delegation_token_max_lifetime_ms);
         let valid_ms = lifetime_ms.min(config.delegation_token_expiry_time_ms);
         let renewers = request.renewers.iter().map(|it| format!("User:{}", it.principal_name));
-        let token = DelegationToken {
+        let token = DelegationTokenRecord {
             token_id: id.to_string().into(),
             owner: owner.to_string().into(),
             requester: requester.to_string().into(),
-            renewers: renewers.map(Arc::from).collect(),
+            renewers: renewers.map(Str::from).collect(),
             issue_timestamp: self.now_ms,
             max_timestamp: self.now_ms.saturating_add(lifetime_ms),
             expiration_timestamp: self.now_ms.saturating_add(valid_ms),
+            ..Default::default()
         };
         if parties(&token).map(str::len).sum::<usize>() > PRINCIPALS_BYTES_MAX {
             return Err(ErrorCode::INVALID_REQUEST);
@@ -206,7 +205,9 @@ impl Tokens<'_> {
             }
             Ok(Some(token)) => {
                 let expiry = self.now_ms.saturating_add(period_ms).min(token.max_timestamp);
-                return Proposal::new(vec![record(token, expiry)], (ErrorCode::NONE, expiry));
+                let renewed =
+                    DelegationTokenRecord { expiration_timestamp: expiry, ..(**token).clone() };
+                return Proposal::new(vec![v0(renewed)], (ErrorCode::NONE, expiry));
             }
         };
         Proposal::no_records((error, -1))
@@ -230,7 +231,7 @@ impl Tokens<'_> {
         if self.version >= REQUESTER_FIRST_VERSION { split(principal) } else { Default::default() }
     }
 
-    fn described(&self, key: &TokenKey, token: &DelegationToken) -> DescribedDelegationToken {
+    fn described(&self, key: &TokenKey, token: &DelegationTokenRecord) -> DescribedDelegationToken {
         let renewers = token.renewers.iter().map(|renewer| {
             let (principal_type, principal_name) = split(renewer);
             DescribedDelegationTokenRenewer { principal_type, principal_name, ..Default::default() }
@@ -244,7 +245,7 @@ impl Tokens<'_> {
             issue_timestamp: token.issue_timestamp,
             expiry_timestamp: token.expiration_timestamp,
             max_timestamp: token.max_timestamp,
-            token_id: (&*token.token_id).into(),
+            token_id: token.token_id.clone(),
             hmac: key.hmac(&token.token_id),
             renewers: renewers.collect(),
             ..Default::default()
@@ -253,7 +254,7 @@ impl Tokens<'_> {
 }
 
 /// The requester, then those who may renew: the owner and the renewers.
-fn parties(token: &DelegationToken) -> impl Iterator<Item = &str> {
+fn parties(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
     [&token.requester, &token.owner].into_iter().chain(&token.renewers).map(|it| &**it)
 }
 
@@ -267,26 +268,12 @@ fn capped(requested_ms: i64, longest_ms: i64) -> i64 {
     if requested_ms > 0 { requested_ms.min(longest_ms) } else { longest_ms }
 }
 
-fn has_expired(token: &DelegationToken, now_ms: i64) -> bool {
+fn has_expired(token: &DelegationTokenRecord, now_ms: i64) -> bool {
     token.expiration_timestamp.min(token.max_timestamp) < now_ms
 }
 
-fn record(token: &DelegationToken, expiration_timestamp: i64) -> VersionedRecord {
-    let text = |text: &Arc<str>| Str::from(&**text);
-    v0(DelegationTokenRecord {
-        token_id: text(&token.token_id),
-        owner: text(&token.owner),
-        requester: text(&token.requester),
-        renewers: token.renewers.iter().map(text).collect(),
-        issue_timestamp: token.issue_timestamp,
-        max_timestamp: token.max_timestamp,
-        expiration_timestamp,
-        ..Default::default()
-    })
-}
-
-fn removal(token: &DelegationToken) -> VersionedRecord {
-    v0(RemoveDelegationTokenRecord { token_id: (&*token.token_id).into(), ..Default::default() })
+fn removal(token: &DelegationTokenRecord) -> VersionedRecord {
+    v0(RemoveDelegationTokenRecord { token_id: token.token_id.clone(), ..Default::default() })
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod weak_writes;
 use std::sync::Arc;
 
 use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
+use protocol::DelegationTokenRecord;
 use smart_default::SmartDefault;
 
 pub use self::damaged::{DAMAGE_RESOURCE_PREFIX, ReplicaCondition, StoredDamage};
@@ -18,7 +19,7 @@ use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
 use crate::removed_topics::RemovedTopics;
 use crate::security::{
-    Acl, AclBinding, ByBinding, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser,
+    Acl, AclBinding, ByBinding, QuotaEntity, Quotas, ScramCredential, ScramUser,
 };
 use crate::{
     Broker, Change, Configs, Controller, MetadataVersion, Partition, Resource, SharedMap, Topic,
@@ -68,7 +69,7 @@ pub struct Image {
     pub(crate) acls: SharedMap<Uuid, Arc<Acl>>,
     /// Derived from `acls`.
     pub(crate) acl_bindings: SharedMap<ByBinding, ()>,
-    pub(crate) tokens: SharedMap<Arc<str>, Arc<DelegationToken>>,
+    pub(crate) tokens: SharedMap<Arc<str>, Arc<DelegationTokenRecord>>,
 }
 
 impl Image {
@@ -259,7 +260,7 @@ impl Image {
     }
 
     /// The delegation tokens by their ids.
-    pub fn tokens(&self) -> &SharedMap<Arc<str>, Arc<DelegationToken>> {
+    pub fn tokens(&self) -> &SharedMap<Arc<str>, Arc<DelegationTokenRecord>> {
         &self.tokens
     }
 

@@ -44,9 +44,7 @@ pub use image::{
 };
 pub use protocol::{MetadataRecord as Record, VersionedRecord};
 pub use replay::ReplayError;
-pub use security::{
-    Acl, AclBinding, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser,
-};
+pub use security::{Acl, AclBinding, QuotaEntity, Quotas, ScramCredential, ScramUser};
 pub use shared_map::{Change, SharedMap};
 pub use snapshot::ImageRecords;
 pub use support::Unsupported;

@@ -6,12 +6,12 @@ use base::{CompactSort, NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 use protocol::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
     ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, PartitionChangeRecord,
-    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, Str, TopicRecord,
     UnregisterBrokerRecord, UserScramCredentialRecord,
 };
 
 use crate::image::unified_name;
-use crate::security::{Acl, ByBinding, DelegationToken, QuotaEntity, ScramCredential, ScramUser};
+use crate::security::{Acl, ByBinding, QuotaEntity, ScramCredential, ScramUser};
 use crate::synced_topics;
 use crate::{Broker, Controller, Image, METADATA_VERSION, MetadataVersion, Partition, Record};
 use crate::{Resource, ResourceType, Topic};
@@ -434,16 +434,17 @@ impl Image {
         &mut self,
         record: &DelegationTokenRecord,
     ) -> Result<(), ReplayError> {
-        let token = DelegationToken {
-            token_id: Arc::from(&*record.token_id),
-            owner: Arc::from(&*record.owner),
-            requester: Arc::from(&*record.requester),
-            renewers: record.renewers.iter().map(|renewer| Arc::from(&**renewer)).collect(),
-            issue_timestamp: record.issue_timestamp,
-            max_timestamp: record.max_timestamp,
-            expiration_timestamp: record.expiration_timestamp,
+        // The strings of the record share the memory of its whole batch.
+        let copy = |text: &Str| Str::from(&**text);
+        let token = DelegationTokenRecord {
+            token_id: copy(&record.token_id),
+            owner: copy(&record.owner),
+            requester: copy(&record.requester),
+            renewers: record.renewers.iter().map(copy).collect(),
+            unknown_tags: Default::default(),
+            ..*record
         };
-        self.tokens.insert(Arc::clone(&token.token_id), Arc::new(token));
+        self.tokens.insert(Arc::from(&*token.token_id), Arc::new(token));
         Ok(())
     }
 }

@@ -76,25 +76,6 @@ pub struct ScramCredential {
     pub iterations: i32,
 }
 
-/// A delegation token (KIP-48). Its HMAC is derived from the id and is not stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DelegationToken {
-    /// The token id.
-    pub token_id: Arc<str>,
-    /// The principal that the token authenticates as.
-    pub owner: Arc<str>,
-    /// The principal that created the token.
-    pub requester: Arc<str>,
-    /// The principals that may renew the token, besides the owner.
-    pub renewers: Vec<Arc<str>>,
-    /// The creation time, in Unix milliseconds.
-    pub issue_timestamp: i64,
-    /// The latest expiry that a renewal can set.
-    pub max_timestamp: i64,
-    /// The current expiry.
-    pub expiration_timestamp: i64,
-}
-
 /// Pairs of entity type (`user`, `client-id`, `ip`) and name, sorted. `None` is the default entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaEntity(pub Vec<(Arc<str>, Option<Arc<str>>)>);

@@ -204,18 +204,7 @@ impl Image {
                 ..UserScramCredentialRecord::default()
             }));
         }
-        for token in self.tokens.values() {
-            records.push(v0(DelegationTokenRecord {
-                owner: (&*token.owner).into(),
-                requester: (&*token.requester).into(),
-                renewers: token.renewers.iter().map(|renewer| (&**renewer).into()).collect(),
-                issue_timestamp: token.issue_timestamp,
-                max_timestamp: token.max_timestamp,
-                expiration_timestamp: token.expiration_timestamp,
-                token_id: (&*token.token_id).into(),
-                ..DelegationTokenRecord::default()
-            }));
-        }
+        records.extend(self.tokens.values().map(|token| v0(DelegationTokenRecord::clone(token))));
     }
 }
 

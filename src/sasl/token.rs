@@ -45,12 +45,12 @@ impl TokenCredentials {
         &mut self,
         key: &TokenKey,
         mechanism: ScramMechanism,
-        token_id: &Arc<str>,
+        token_id: &str,
     ) -> Arc<ScramCredential> {
         if self.0.len() >= CACHED_MAX {
             self.0.clear();
         }
-        let user = ScramUser { mechanism: mechanism.code(), name: Arc::clone(token_id) };
+        let user = ScramUser { mechanism: mechanism.code(), name: Arc::from(token_id) };
         Arc::clone(self.0.entry(user).or_insert_with(|| {
             let password = BASE64_STANDARD.encode(key.hmac(token_id));
             // A salt need only be unique, as the id is.

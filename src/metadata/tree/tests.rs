@@ -1,11 +1,12 @@
 //! Edge cases of the tree. The black-box tests compare whole trees with Kafka's.
 
 use bytes::Bytes;
+use protocol::DelegationTokenRecord;
 
 use super::*;
 use crate::{
-    Acl, Broker, DelegationToken, Endpoint, Partition, Provenance, QuotaEntity, Resource,
-    ResourceType, ScramCredential, SecurityProtocol, VersionRange,
+    Acl, Broker, Endpoint, Partition, Provenance, QuotaEntity, Resource, ResourceType,
+    ScramCredential, SecurityProtocol, VersionRange,
 };
 
 const SOFTWARE: Software<'static> = Software { version: "1", commit: "2" };
@@ -258,7 +259,7 @@ fn acls_and_tokens_are_shown_as_kafka_prints_them() {
         "StandardAcl[resourceType=UNKNOWN, resourceName=r, patternType=UNKNOWN, principal=User:p, \
          host=*, operation=UNKNOWN, permissionType=UNKNOWN]"
     );
-    let token = DelegationToken {
+    let token = DelegationTokenRecord {
         token_id: "id".into(),
         owner: "User:o".into(),
         requester: "User:q".into(),
@@ -266,8 +267,9 @@ fn acls_and_tokens_are_shown_as_kafka_prints_them() {
         issue_timestamp: 1,
         max_timestamp: 3,
         expiration_timestamp: 2,
+        ..Default::default()
     };
-    image.tokens.insert(Arc::clone(&token.token_id), Arc::new(token));
+    image.tokens.insert(Arc::from(&*token.token_id), Arc::new(token));
     assert_eq!(
         text(&image, "/image/delegationToken/id"),
         "DelegationTokenDatatokenId=id(owner=User:o(tokenRequester=User:q(renewers=User:a User:b, \

@@ -3,11 +3,12 @@
 use std::fmt::Display;
 
 use base::{CompactSort, Uuid, hex, java_double};
+use protocol::DelegationTokenRecord;
 use time::OffsetDateTime;
 
 use crate::{
-    Acl, Broker, Controller, DelegationToken, Endpoint, FeatureRanges, LeaderRecovery,
-    MetadataVersion, Partition, Provenance, ScramCredential, VersionRange,
+    Acl, Broker, Controller, Endpoint, FeatureRanges, LeaderRecovery, MetadataVersion, Partition,
+    Provenance, ScramCredential, VersionRange,
 };
 
 /// Names indexed by protocol code.
@@ -48,7 +49,7 @@ pub(super) enum Content<'a> {
     Partition(&'a Partition),
     Acl(&'a Acl),
     Credential(&'a ScramCredential),
-    Token(&'a DelegationToken),
+    Token(&'a DelegationTokenRecord),
 }
 
 impl Content<'_> {
@@ -203,7 +204,7 @@ fn of_credential(credential: &ScramCredential) -> String {
 }
 
 /// The unbalanced parentheses match Kafka's output.
-fn of_token(token: &DelegationToken) -> String {
+fn of_token(token: &DelegationTokenRecord) -> String {
     format!(
         "DelegationTokenDatatokenId={}(owner={}(tokenRequester={}(renewers={}, issueTimestamp={}, \
          maxTimestamp={}), expiryTimestamp={}",
