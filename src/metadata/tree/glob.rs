@@ -1,6 +1,6 @@
 //! Glob matching of paths (`GlobVisitor`, `GlobComponent`).
 
-use base::SortedSet;
+use regex::{Regex, RegexBuilder};
 
 use super::{Directory, Node};
 
@@ -73,77 +73,38 @@ impl<'a> Found<'a> {
     }
 }
 
-#[derive(Debug, PartialEq)]
-struct Pattern(Vec<Piece>);
-
-#[derive(Debug, PartialEq)]
-enum Piece {
-    Literal(char),
-    /// `?`
-    One,
-    /// `*`
-    Any,
-    /// `{…,…}`
-    Alternatives(Vec<Vec<Piece>>),
-}
+#[derive(Debug)]
+struct Pattern(Regex);
 
 impl Pattern {
     /// `None` for a literal name.
     fn parse(text: &str) -> Option<Self> {
-        let mut pieces = Vec::new();
-        // Inside braces: the finished alternatives and the current one.
-        let mut group: Option<(Vec<Vec<Piece>>, Vec<Piece>)> = None;
+        let (mut regex, mut is_in_braces, mut is_name) = (String::new(), false, true);
         let mut chars = text.chars();
         while let Some(char) = chars.next() {
-            let piece = match (char, &mut group) {
-                ('{', Some(_)) => return None,
-                ('{', None) => {
-                    group = Some((Vec::new(), Vec::new()));
-                    continue;
+            match (char, is_in_braces) {
+                ('{', true) => return None,
+                ('{', false) | ('}', true) => {
+                    regex += if is_in_braces { ")" } else { "(?:" };
+                    is_in_braces = !is_in_braces;
                 }
-                (',', Some((before, last))) => {
-                    before.push(std::mem::take(last));
-                    continue;
-                }
-                ('}', Some((before, last))) => {
-                    before.push(std::mem::take(last));
-                    let either = Piece::Alternatives(std::mem::take(before));
-                    group = None;
-                    either
-                }
-                ('*', _) => Piece::Any,
-                ('?', _) => Piece::One,
-                ('\\', _) => Piece::Literal(chars.next().unwrap_or('\\')),
-                (other, _) => Piece::Literal(other),
-            };
-            match &mut group {
-                Some((_, last)) => last.push(piece),
-                None => pieces.push(piece),
+                (',', true) => regex += "|",
+                ('*', _) => regex += ".*",
+                ('?', _) => regex += ".",
+                ('\\', _) => regex += &regex::escape(&chars.next().unwrap_or('\\').to_string()),
+                (other, _) => regex += &regex::escape(&other.to_string()),
             }
+            is_name &= !matches!(char, '{' | '*' | '?');
         }
-        let is_name = pieces.iter().all(|piece| matches!(piece, Piece::Literal(_)));
-        (group.is_none() && !is_name).then_some(Self(pieces))
+        (!is_in_braces && !is_name).then(|| {
+            let regex = RegexBuilder::new(&format!("(?s)^{regex}$")).size_limit(usize::MAX).build();
+            Self(regex.expect("the literals are escaped and the groups are closed"))
+        })
     }
 
     fn matches(&self, name: &str) -> bool {
-        let name: Vec<char> = name.chars().collect();
-        match_ends(&self.0, &name, SortedSet::from([0])).contains(&name.len())
+        self.0.is_match(name)
     }
-}
-
-/// The positions in `name` where a match from one of `starts` can end. Tracking them as a set
-/// avoids exponential backtracking.
-fn match_ends(pieces: &[Piece], name: &[char], starts: SortedSet<usize>) -> SortedSet<usize> {
-    pieces.iter().fold(starts, |at, piece| match piece {
-        Piece::Literal(char) => {
-            at.into_iter().filter(|at| name.get(*at) == Some(char)).map(|at| at + 1).collect()
-        }
-        Piece::One => at.into_iter().filter(|at| *at < name.len()).map(|at| at + 1).collect(),
-        Piece::Any => at.first().map_or_else(SortedSet::new, |at| (*at..=name.len()).collect()),
-        Piece::Alternatives(texts) => {
-            texts.iter().flat_map(|text| match_ends(text, name, at.clone())).collect()
-        }
-    })
 }
 
 #[cfg(test)]
