@@ -11,7 +11,7 @@ use crate::quorum::Voter;
 use crate::sasl_keys::SASL_KEYS;
 use crate::settings::Settings;
 use crate::topic::{TopicConfig, TopicValues};
-use crate::value::Value;
+use crate::value::{FromValue, Value};
 
 /// A count, or `auto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,70 +22,7 @@ pub enum CountOrAuto {
     Count(u16),
 }
 
-/// Converts a value to its field's type. A mismatch with the key table is a bug.
-trait FromValue: Sized {
-    fn from_value(value: &Value) -> Option<Self>;
-}
-
-impl FromValue for bool {
-    fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::Boolean(value) => Some(*value),
-            _ => None,
-        }
-    }
-}
-
-impl FromValue for i64 {
-    fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::Integer(value) => Some(*value),
-            _ => None,
-        }
-    }
-}
-
-impl FromValue for i32 {
-    fn from_value(value: &Value) -> Option<Self> {
-        i64::from_value(value).and_then(|value| value.try_into().ok())
-    }
-}
-
-impl FromValue for i16 {
-    fn from_value(value: &Value) -> Option<Self> {
-        i64::from_value(value).and_then(|value| value.try_into().ok())
-    }
-}
-
-impl FromValue for f64 {
-    fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::Double(value) => Some(*value),
-            _ => None,
-        }
-    }
-}
-
-impl FromValue for Option<String> {
-    fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::Text(value) => Some(Some(value.clone())),
-            Value::Null => Some(None),
-            _ => None,
-        }
-    }
-}
-
-impl FromValue for Vec<String> {
-    fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::List(items) => Some(items.clone()),
-            _ => None,
-        }
-    }
-}
-
-impl FromValue for CountOrAuto {
+impl FromValue<'_> for CountOrAuto {
     fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Text(text) => text.parse().map(CountOrAuto::Count).ok().or(Some(Self::Auto)),
@@ -109,9 +46,7 @@ macro_rules! simple_settings {
         impl SimpleSettings {
             fn from_settings(settings: &Settings) -> Self {
                 SimpleSettings {
-                    $($field: <$kind>::from_value(settings.value($key)).expect(
-                        concat!("the field has the type of ", $key)
-                    ),)+
+                    $($field: settings.value($key).typed($key),)+
                 }
             }
         }

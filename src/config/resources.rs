@@ -8,7 +8,7 @@ use crate::broker::BrokerConfig;
 use crate::key::{self, Table};
 use crate::properties::Pairs;
 use crate::settings::Settings;
-use crate::value::{self, Value};
+use crate::value::{self, FromValue, Value};
 
 /// Group configs bounded by `group.TYPE.min.…` and `group.TYPE.max.…`, in Kafka's validation order.
 const RANGES: [&str; 11] = [
@@ -76,7 +76,7 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
     }
     let values = Values::read(&key::GROUP, new)?;
     check_ranges(&values, config.settings())?;
-    if let Some(assignor) = values.text("streams.assignor.name") {
+    if let Some(assignor) = values.get::<&str>("streams.assignor.name") {
         let known = config.settings().list("group.streams.assignors").unwrap_or_default();
         let known = Vec::from_iter(known.iter().map(|it| crate::assignor_name(it)));
         if !known.contains(&assignor) {
@@ -89,7 +89,7 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
     for kind in ["consumer", "share", "streams"] {
         check_session(&values, config.settings(), kind)?;
     }
-    match values.text("errors.deadletterqueue.topic.name") {
+    match values.get::<&str>("errors.deadletterqueue.topic.name") {
         Some(topic) if topic.starts_with("__") => {
             Err(invalid("errors.deadletterqueue.topic.name cannot begin with '__'"))
         }
@@ -103,7 +103,7 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
         let get = |which| broker.integer(&format!("group.{kind}.{which}.{rest}"));
         (get("min"), get("max"))
     };
-    let in_range = |name: &str| match values.integer(name) {
+    let in_range = |name: &str| match values.get::<i64>(name) {
         Some(value) => {
             let (min, max) = bounds(name);
             if (min..=max).contains(&value) {
@@ -113,7 +113,7 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
         }
         None => Ok(()),
     };
-    let at_most = |name: &str, bound: &str| match (values.integer(name), broker.integer(bound)) {
+    let at_most = |name: &str, bound: &str| match (values.get::<i64>(name), broker.integer(bound)) {
         (Some(value), max) if value > max => {
             Err(invalid(format!("invalid {name} '{value}': the maximum is {max}")))
         }
@@ -124,7 +124,7 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
     in_range("streams.assignment.interval.ms")?;
     let name = "streams.task.offset.interval.ms";
     let min = broker.integer("group.streams.min.task.offset.interval.ms");
-    if values.integer(name).is_some_and(|value| value < min) {
+    if values.get::<i64>(name).is_some_and(|value| value < min) {
         return Err(invalid(format!("{name} is below the minimum of {min}")));
     }
     at_most("streams.num.warmup.replicas", "group.streams.max.warmup.replicas")
@@ -133,13 +133,13 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
 /// A member must be able to miss a heartbeat.
 fn check_session(values: &Values, broker: &Settings, kind: &str) -> Result<(), AlterError> {
     let names = [format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms")];
-    let set = names.each_ref().map(|name| values.integer(name));
+    let set = names.each_ref().map(|name| values.get::<i64>(name));
     if set == [None, None] {
         return Ok(());
     }
     let [session, heartbeat] = &names;
     let get = |name: &str| {
-        values.integer(name).unwrap_or_else(|| broker.integer(&format!("group.{name}")))
+        values.get::<i64>(name).unwrap_or_else(|| broker.integer(&format!("group.{name}")))
     };
     if get(session) <= get(heartbeat) {
         return Err(invalid(format!("{session} must exceed {heartbeat}")));
@@ -156,7 +156,7 @@ fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
         return reject(format!("'{name}' is not a client metrics config"));
     }
     let values = Values::read(&key::CLIENT_METRICS, new)?;
-    if let Some(interval) = values.integer("interval.ms")
+    if let Some(interval) = values.get::<i64>("interval.ms")
         && !PUSH_INTERVAL_MS.contains(&interval)
     {
         return reject(format!(
@@ -190,21 +190,8 @@ impl Values {
         set.map(read).collect::<Result<_, _>>().map(Self)
     }
 
-    fn get(&self, name: &str) -> Option<&Value> {
-        self.0.iter().find(|(one, _)| one == name).map(|(_, value)| value)
-    }
-
-    fn integer(&self, name: &str) -> Option<i64> {
-        match self.get(name) {
-            Some(Value::Integer(value)) => Some(*value),
-            _ => None,
-        }
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        match self.get(name) {
-            Some(Value::Text(value)) => Some(value),
-            _ => None,
-        }
+    /// `None` unless the key is overridden with a value of this type.
+    fn get<'a, T: FromValue<'a>>(&'a self, name: &str) -> Option<T> {
+        self.0.iter().find(|(one, _)| one == name).and_then(|(_, value)| T::from_value(value))
     }
 }

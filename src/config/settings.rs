@@ -51,34 +51,20 @@ impl Settings {
     }
 
     pub(crate) fn integer(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Integer(value) => *value,
-            other => panic!("{name} is {other}, not an integer"),
-        }
+        self.value(name).typed(name)
     }
 
     pub(crate) fn boolean(&self, name: &str) -> bool {
-        match self.value(name) {
-            Value::Boolean(value) => *value,
-            other => panic!("{name} is {other}, not a boolean"),
-        }
+        self.value(name).typed(name)
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        match self.value(name) {
-            Value::Text(value) => Some(value),
-            Value::Null => None,
-            other => panic!("{name} is {other}, not a string"),
-        }
+        self.value(name).typed(name)
     }
 
     /// `None` if the key is unset.
     pub(crate) fn list(&self, name: &str) -> Option<&[String]> {
-        match self.value(name) {
-            Value::List(values) => Some(values),
-            Value::Null => None,
-            other => panic!("{name} is {other}, not a list"),
-        }
+        self.value(name).typed(name)
     }
 
     /// The first of `key`'s synonyms that has a value, in `key`'s unit.

@@ -4,7 +4,7 @@ use crate::error::ConfigError;
 use crate::key::{self, Default};
 use crate::properties::Pairs;
 use crate::settings::Settings;
-use crate::value::{self, Value, invalid};
+use crate::value::{self, FromValue, Value, invalid};
 
 /// The smallest `segment.bytes` that Kafka 3.9 and 4.0 accept.
 const STORED_SEGMENT_BYTES_MIN: i64 = 14;
@@ -85,33 +85,12 @@ impl TopicValues {
         key::TOPIC.position(name).and_then(|index| self.0.get(index))
     }
 
-    fn value(&self, name: &str) -> &Value {
-        self.get(name).unwrap_or_else(|| panic!("{name} is not a topic config"))
+    fn read<'a, T: FromValue<'a>>(&'a self, name: &str) -> T {
+        self.get(name).unwrap_or_else(|| panic!("{name} is not a topic config")).typed(name)
     }
 
     fn integer(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Integer(value) => *value,
-            other => panic!("{name} is {other}, not an integer"),
-        }
-    }
-
-    fn int(&self, name: &str) -> i32 {
-        i32::try_from(self.integer(name)).expect("the key's type is INT")
-    }
-
-    fn boolean(&self, name: &str) -> bool {
-        match self.value(name) {
-            Value::Boolean(value) => *value,
-            other => panic!("{name} is {other}, not a boolean"),
-        }
-    }
-
-    fn list(&self, name: &str) -> &[String] {
-        match self.value(name) {
-            Value::List(values) => values,
-            other => panic!("{name} is {other}, not a list"),
-        }
+        self.read(name)
     }
 
     /// The rule that spans two keys of any topic (`LogConfig.validateValues`).
@@ -206,67 +185,49 @@ pub struct TopicConfig {
 
 impl TopicConfig {
     pub(crate) fn from_values(values: &TopicValues) -> Self {
-        let policies = values.list("cleanup.policy");
+        let compression: &str = values.read("compression.type");
+        let policies = values.read::<&[String]>("cleanup.policy");
         let has_policy = |name: &str| policies.iter().any(|policy| policy == name);
         TopicConfig {
             // A later default of the broker must not end tiering, which deletes the remote records.
-            compact: has_policy("compact") && !values.boolean("remote.storage.enable"),
+            compact: has_policy("compact") && !values.read::<bool>("remote.storage.enable"),
             delete: has_policy("delete"),
-            compression: compression(values),
-            gzip_level: values.int("compression.gzip.level"),
-            zstd_level: values.int("compression.zstd.level"),
-            delete_retention_ms: values.integer("delete.retention.ms"),
-            file_delete_delay_ms: values.integer("file.delete.delay.ms"),
-            flush_messages: values.integer("flush.messages"),
-            flush_ms: values.integer("flush.ms"),
-            index_interval_bytes: values.int("index.interval.bytes"),
-            max_compaction_lag_ms: values.integer("max.compaction.lag.ms"),
-            max_decompressed_message_bytes: values.int("max.decompressed.message.bytes"),
-            max_message_bytes: values.int("max.message.bytes"),
-            timestamp_type: timestamp_type(values),
-            timestamp_before_max_ms: values.integer("message.timestamp.before.max.ms"),
-            timestamp_after_max_ms: values.integer("message.timestamp.after.max.ms"),
-            min_cleanable_dirty_ratio: ratio(values),
-            min_compaction_lag_ms: values.integer("min.compaction.lag.ms"),
-            min_insync_replicas: values.int("min.insync.replicas"),
-            local_retention_bytes: values.integer("local.retention.bytes"),
-            local_retention_ms: values.integer("local.retention.ms"),
-            remote_copy_lag_bytes: values.integer("remote.copy.lag.bytes"),
-            remote_copy_lag_ms: values.integer("remote.copy.lag.ms"),
-            remote_log_delete_on_disable: values.boolean("remote.log.delete.on.disable"),
-            remote_log_copy_disable: values.boolean("remote.log.copy.disable"),
-            remote_storage_enable: values.boolean("remote.storage.enable"),
-            retention_bytes: values.integer("retention.bytes"),
-            retention_ms: values.integer("retention.ms"),
-            segment_bytes: match values.value("internal.segment.bytes") {
-                Value::Null => values.int("segment.bytes"),
-                _ => values.int("internal.segment.bytes"),
+            compression: compression.parse().expect("the key allows only these names"),
+            gzip_level: values.read("compression.gzip.level"),
+            zstd_level: values.read("compression.zstd.level"),
+            delete_retention_ms: values.read("delete.retention.ms"),
+            file_delete_delay_ms: values.read("file.delete.delay.ms"),
+            flush_messages: values.read("flush.messages"),
+            flush_ms: values.read("flush.ms"),
+            index_interval_bytes: values.read("index.interval.bytes"),
+            max_compaction_lag_ms: values.read("max.compaction.lag.ms"),
+            max_decompressed_message_bytes: values.read("max.decompressed.message.bytes"),
+            max_message_bytes: values.read("max.message.bytes"),
+            timestamp_type: match values.read("message.timestamp.type") {
+                Some("LogAppendTime") => TimestampType::LogAppendTime,
+                _ => TimestampType::CreateTime,
             },
-            segment_index_bytes: values.int("segment.index.bytes"),
-            segment_jitter_ms: values.integer("segment.jitter.ms"),
-            segment_ms: values.integer("segment.ms"),
+            timestamp_before_max_ms: values.read("message.timestamp.before.max.ms"),
+            timestamp_after_max_ms: values.read("message.timestamp.after.max.ms"),
+            min_cleanable_dirty_ratio: values.read("min.cleanable.dirty.ratio"),
+            min_compaction_lag_ms: values.read("min.compaction.lag.ms"),
+            min_insync_replicas: values.read("min.insync.replicas"),
+            local_retention_bytes: values.read("local.retention.bytes"),
+            local_retention_ms: values.read("local.retention.ms"),
+            remote_copy_lag_bytes: values.read("remote.copy.lag.bytes"),
+            remote_copy_lag_ms: values.read("remote.copy.lag.ms"),
+            remote_log_delete_on_disable: values.read("remote.log.delete.on.disable"),
+            remote_log_copy_disable: values.read("remote.log.copy.disable"),
+            remote_storage_enable: values.read("remote.storage.enable"),
+            retention_bytes: values.read("retention.bytes"),
+            retention_ms: values.read("retention.ms"),
+            segment_bytes: values
+                .read::<Option<i32>>("internal.segment.bytes")
+                .unwrap_or_else(|| values.read("segment.bytes")),
+            segment_index_bytes: values.read("segment.index.bytes"),
+            segment_jitter_ms: values.read("segment.jitter.ms"),
+            segment_ms: values.read("segment.ms"),
         }
-    }
-}
-
-fn compression(values: &TopicValues) -> Compression {
-    match values.value("compression.type") {
-        Value::Text(name) => name.parse().expect("the key allows only these names"),
-        other => panic!("compression.type is {other}, not a string"),
-    }
-}
-
-fn timestamp_type(values: &TopicValues) -> TimestampType {
-    match values.value("message.timestamp.type") {
-        Value::Text(name) if name == "LogAppendTime" => TimestampType::LogAppendTime,
-        _ => TimestampType::CreateTime,
-    }
-}
-
-fn ratio(values: &TopicValues) -> f64 {
-    match values.value("min.cleanable.dirty.ratio") {
-        Value::Double(ratio) => *ratio,
-        other => panic!("min.cleanable.dirty.ratio is {other}, not a double"),
     }
 }
 
@@ -286,7 +247,7 @@ pub(crate) fn check(
     defaults.with(&changed)?;
     let (values, _) = defaults.with_stored(new);
     values.check_compaction_lag()?;
-    if values.boolean("remote.storage.enable") {
+    if values.read::<bool>("remote.storage.enable") {
         if !remote_system_enabled {
             return Err("remote.storage.enable requires remote.log.storage.system.enable=true"
                 .to_owned()
@@ -297,7 +258,7 @@ pub(crate) fn check(
     let was_remote = old
         .get("remote.storage.enable")
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-    if was_remote && !values.boolean("remote.log.delete.on.disable") {
+    if was_remote && !values.read::<bool>("remote.log.delete.on.disable") {
         return Err(
             "turning off remote.storage.enable requires remote.log.delete.on.disable=true; to \
              keep the remote segments, set remote.log.copy.disable=true instead"
@@ -310,7 +271,7 @@ pub(crate) fn check(
 
 /// The rules of tiered storage (KIP-405).
 fn check_remote(values: &TopicValues) -> Result<(), ConfigError> {
-    if values.list("cleanup.policy").iter().any(|policy| policy != "delete") {
+    if values.read::<&[String]>("cleanup.policy").iter().any(|policy| policy != "delete") {
         return Err("remote.storage.enable conflicts with cleanup.policy=compact"
             .to_owned()
             .into());
@@ -319,7 +280,7 @@ fn check_remote(values: &TopicValues) -> Result<(), ConfigError> {
     check_local_retention(values, "local.retention.ms", "retention.ms")?;
     check_copy_lag(values, "remote.copy.lag.ms", "local.retention.ms", "retention.ms")?;
     check_copy_lag(values, "remote.copy.lag.bytes", "local.retention.bytes", "retention.bytes")?;
-    if !values.boolean("remote.log.copy.disable") {
+    if !values.read::<bool>("remote.log.copy.disable") {
         return Ok(());
     }
     for (local, total) in

@@ -42,6 +42,45 @@ impl Value {
             Value::List(values) => Some(values.join(",")),
         }
     }
+
+    /// Converts the value of the key `name`. A mismatch with the key table is a bug.
+    pub(crate) fn typed<'a, T: FromValue<'a>>(&'a self, name: &str) -> T {
+        T::from_value(self).unwrap_or_else(|| panic!("{name} has another type"))
+    }
+}
+
+/// A type that the values of some keys have.
+pub(crate) trait FromValue<'a>: Sized {
+    /// `None` if the value has another type.
+    fn from_value(value: &'a Value) -> Option<Self>;
+}
+
+macro_rules! from_value {
+    ($($kind:ty: $pattern:pat => $result:expr,)+) => {
+        $(impl<'a> FromValue<'a> for $kind {
+            fn from_value(value: &'a Value) -> Option<Self> {
+                if let $pattern = value { Some($result) } else { None }
+            }
+        })+
+    };
+}
+
+from_value! {
+    bool: Value::Boolean(value) => *value,
+    i16: Value::Integer(value) => i16::try_from(*value).ok()?,
+    i32: Value::Integer(value) => i32::try_from(*value).ok()?,
+    i64: Value::Integer(value) => *value,
+    f64: Value::Double(value) => *value,
+    &'a str: Value::Text(text) => text,
+    String: Value::Text(text) => text.clone(),
+    &'a [String]: Value::List(items) => items,
+    Vec<String>: Value::List(items) => items.clone(),
+}
+
+impl<'a, T: FromValue<'a>> FromValue<'a> for Option<T> {
+    fn from_value(value: &'a Value) -> Option<Self> {
+        if matches!(value, Value::Null) { Some(None) } else { T::from_value(value).map(Some) }
+    }
 }
 
 impl fmt::Display for Value {
