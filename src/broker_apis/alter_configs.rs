@@ -3,14 +3,14 @@
 
 use ::metadata::{Image, ResourceType};
 use base::{CompactSort, Duration, ShardId};
-use broker_shard::handlers::apis::Api;
+use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
 use io_api::TlsListener;
 use protocol::{
-    AlterConfigsRequest, DecodeError, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
+    AlterConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
     alter_configs_request, alter_configs_response, incremental_alter_configs_request,
     incremental_alter_configs_response,
 };
@@ -33,7 +33,7 @@ pub(crate) const INCREMENTAL: Api = Api {
 const TLS_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request that alters the configuration of resources.
-trait AlterRequest: network::ErrorCodes<Response: Default> + 'static {
+trait AlterRequest: protocol::Request<Response: Default> + 'static {
     /// The result of one resource.
     type Result;
 
@@ -169,7 +169,7 @@ fn validate(
 fn handle<R: AlterRequest>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
-) -> Result<(), DecodeError> {
+) -> Result<(), Refusal> {
     let request: R = frame.body()?;
     if !request.has_local_resource() {
         return forwarded::handle(exchange, frame);

@@ -23,9 +23,11 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
-use network::{Counter, Counts, ErrorCodes, ErrorTally, RequestContext, Sender, TopicAccess};
+use network::{Counter, Counts, ErrorTally, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{DecodeError, EncodeError, Encoded, ErrorCode, Message, RequestFrame, Writer};
+use protocol::{
+    DecodeError, EncodeError, Encoded, ErrorCode, Message, Request, RequestFrame, Writer,
+};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{FetchMode, Fetched, LogDirectory, PartitionKey, Reply};
 use telemetry::TopicCounters;
@@ -401,11 +403,8 @@ impl Exchange<'_> {
         client_id: Option<&str>,
         topics: impl IntoIterator<Item = &'t str>,
     ) {
-        let config = self.config();
         self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
-        if !self.node.is_stopping {
-            self.caches.topic_creator.send_next(&mut self.cx, config);
-        }
+        self.caches.topic_creator.send_next(&mut self.cx, self.node);
     }
 
     /// Creates topics with their own settings in the background, as the client. After a failure a
@@ -416,25 +415,22 @@ impl Exchange<'_> {
         topics: &[CreatableTopic],
         backoff: Duration,
     ) {
-        let config = self.config();
         let requester =
             Requester { client_id: client_id.map(str::to_owned), caller: self.caller() };
         self.caches.topic_creator.enqueue_defined(self.cx.now.mono, &requester, topics, backoff);
-        if !self.node.is_stopping {
-            self.caches.topic_creator.send_next(&mut self.cx, config);
-        }
+        self.caches.topic_creator.send_next(&mut self.cx, self.node);
     }
 }
 
 /// Responding.
 impl Exchange<'_> {
     /// Responds. Another thread encodes and frees a large response.
-    pub fn respond<R: ErrorCodes>(&mut self, mut response: R::Response) {
+    pub fn respond<R: Request>(&mut self, mut response: R::Response) {
         self.respond_and_keep::<R>(&mut response);
     }
 
     /// [`Self::respond`] for a caller that reuses the response's vectors, unless they are large.
-    pub fn respond_and_keep<R: ErrorCodes>(&mut self, response: &mut R::Response) {
+    pub fn respond_and_keep<R: Request>(&mut self, response: &mut R::Response) {
         let elements_max = self.caches.inline_elements_max;
         if let Some(elements) = self.respond_within::<R>(response, Vec::new(), elements_max) {
             self.respond_later::<R>(std::mem::take(response), elements);
@@ -442,16 +438,12 @@ impl Exchange<'_> {
     }
 
     /// Responds at once, with `gaps[n]` in place of the response's `Records::External` slot `n`.
-    pub fn respond_with_gaps<R: ErrorCodes>(
-        &mut self,
-        response: &R::Response,
-        gaps: Vec<Vec<Part>>,
-    ) {
+    pub fn respond_with_gaps<R: Request>(&mut self, response: &R::Response, gaps: Vec<Vec<Part>>) {
         self.respond_within::<R>(response, gaps, usize::MAX);
     }
 
     /// If the response has over `elements_max` elements, only returns how many it has at least.
-    fn respond_within<R: ErrorCodes>(
+    fn respond_within<R: Request>(
         &mut self,
         response: &R::Response,
         gaps: Vec<Vec<Part>>,
@@ -475,7 +467,7 @@ impl Exchange<'_> {
     }
 
     #[cold]
-    fn respond_later<R: ErrorCodes>(&mut self, response: R::Response, elements: usize) {
+    fn respond_later<R: Request>(&mut self, response: R::Response, elements: usize) {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let encode = move |_: Access<'_>| {
             let encoded = protocol::encode_response::<R>(correlation_id, version, &response);
@@ -546,25 +538,23 @@ impl Exchange<'_> {
     }
 
     /// Responds with a frame that `encode` writes from the version and the correlation id, unless
-    /// it declines. The response has this many error codes, all NONE.
+    /// it declines. The caller counts its errors.
     #[must_use]
     pub(super) fn try_respond(
         &mut self,
-        error_codes: usize,
         encode: impl FnOnce((i16, i32), &mut Encoder, &mut Vec<Part>) -> bool,
     ) -> bool {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let mut parts = self.cx.effects.spare_parts().take();
         let is_encoded = encode((version, correlation_id), &mut self.caches.encoder, &mut parts);
         if is_encoded {
-            self.requests.server_mut().count_successes(self.id, error_codes);
             self.send_parts(parts);
         }
         is_encoded
     }
 
     /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
-    pub fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
+    pub fn count_errors<R: Request>(&mut self, slice: &R::Response) {
         self.requests.server_mut().count_errors::<R>(self.id, slice);
     }
 
@@ -655,19 +645,6 @@ impl Exchange<'_> {
     /// Fails the whole request with its API's error response.
     pub fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
         self.respond_encoded(self.request().api.error_response(frame, code, message));
-    }
-
-    /// Fails the whole request and returns true unless the client has the permission.
-    #[must_use]
-    pub fn denies(
-        &mut self,
-        frame: &RequestFrame,
-        operation: Operation,
-        resource: Resource,
-        name: &str,
-    ) -> bool {
-        let result = self.access().check(operation, resource, name);
-        result.inspect_err(|code| self.fail(frame, *code, None)).is_err()
     }
 
     /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
