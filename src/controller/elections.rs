@@ -18,41 +18,22 @@ pub(crate) const UNCLEAN_ELECTION: i8 = 1;
 /// The best available replica of each replicated partition without a leader.
 pub type UncleanChoices = SortedMap<PartitionId, NodeId>;
 
-fn error_response(request: &ElectLeadersRequest, error: ApiError) -> ElectLeadersResponse {
-    let (error_code, error_message) = code_and_message(Err(error));
-    let failed = |partition_id: &i32| PartitionResult {
-        partition_id: *partition_id,
-        error_code,
-        error_message: error_message.clone(),
-        ..PartitionResult::default()
-    };
-    let topics = request.topic_partitions.iter().flatten();
-    let results = topics.map(|topic| ReplicaElectionResult {
-        topic: topic.topic.clone(),
-        partition_result: topic.partitions.iter().map(failed).collect(),
-        ..ReplicaElectionResult::default()
-    });
-    ElectLeadersResponse {
-        error_code,
-        replica_election_results: results.collect(),
-        ..ElectLeadersResponse::default()
-    }
-}
-
 /// Handles ElectLeaders.
+///
+/// # Errors
+/// The election type is unknown, or the request needs too many records.
 pub fn elect_leaders(
     params: &Params,
     image: &Image,
     choices: &UncleanChoices,
     request: &ElectLeadersRequest,
-) -> Proposal<ElectLeadersResponse> {
+) -> Result<Proposal<ElectLeadersResponse>, ApiError> {
     let election = match request.election_type {
         0 => Election::Preferred,
         UNCLEAN_ELECTION => Election::Unclean,
         unknown => {
             let message = format!("Election type {unknown} is undefined.");
-            let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
-            return Proposal::no_records(error_response(request, error));
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
     };
     let mut records = Vec::new();
@@ -99,14 +80,14 @@ pub fn elect_leaders(
     });
     let replica_election_results = results.collect();
     if records.len() > RECORDS_PER_REQUEST_MAX {
-        return Proposal::no_records(error_response(request, too_many_records()));
+        return Err(too_many_records());
     }
     if election == Election::Unclean {
         log_unclean(image, &records);
     }
     let response =
         ElectLeadersResponse { replica_election_results, ..ElectLeadersResponse::default() };
-    Proposal::new(records, response)
+    Ok(Proposal::new(records, response))
 }
 
 fn log_unclean(image: &Image, records: &[VersionedRecord]) {

@@ -927,11 +927,8 @@ fn records_per_request_are_limited() {
     let topic =
         TopicPartitions { topic: "t".into(), partitions: vec![0; many], ..Default::default() };
     let request = ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() };
-    let proposal = elect_leaders(&params(), &image, &Default::default(), &request);
-    assert_eq!(
-        (proposal.records.len(), proposal.response.error_code),
-        (0, ErrorCode::POLICY_VIOLATION)
-    );
+    let refusal = elect_leaders(&params(), &image, &Default::default(), &request).err();
+    assert_eq!(refusal.map(|it| it.code), Some(ErrorCode::POLICY_VIOLATION));
 }
 
 #[test]

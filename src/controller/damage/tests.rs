@@ -150,12 +150,8 @@ fn only_an_operator_elects_a_preferred_replica_in_a_worse_condition() {
         cluster.apply(crate::balance_leaders(&params(), &cluster.image));
         assert_eq!(cluster.leader(), expected, "{preferred:?} {leader:?}");
         let request = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
-        cluster.apply(crate::elect_leaders(
-            &params(),
-            &cluster.image,
-            &UncleanChoices::new(),
-            &request,
-        ));
+        let choices = UncleanChoices::new();
+        cluster.apply(crate::elect_leaders(&params(), &cluster.image, &choices, &request).unwrap());
         assert_eq!(cluster.leader(), 1);
     }
 }

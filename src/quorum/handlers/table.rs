@@ -388,7 +388,7 @@ fn elect_leaders(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult
     let choices = cx.active.offline_partitions().unclean_choices(cx.now.mono, &request);
     let (params, image) = (cx.params.clone(), cx.image().clone());
     propose_in_slices::<ElectLeadersRequest>(frame, frame.decoded_elements(), move || {
-        Some(Ok(controller::elect_leaders(&params, &image, &choices, &request)))
+        Some(controller::elect_leaders(&params, &image, &choices, &request))
     })
 }
 
