@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{env, fs, io, thread};
 
+use admin_client::ClientAdmin;
 use base::{LeaderEpoch, Offset};
 use clap::value_parser;
 use client::Client;

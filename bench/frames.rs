@@ -2,14 +2,13 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use admin_client::Topic;
 use base::{Offset, Random};
 use bytes::Bytes;
+use loadgen::CLIENT_ID;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::{ProduceRequest, Records, Str};
+use protocol::{Encoded, ProduceRequest, Records, Request, Str, encode_request, static_str};
 use records::{BatchBuilder, Compression, NewRecord};
-
-use client::Topic;
-use loadgen::request_frame;
 
 /// Enough distinct frames that they do not all stay in the CPU cache.
 const FRAMES_MIN: usize = 64;
@@ -141,6 +140,16 @@ fn batch(shape: &BatchShape, random: &mut Random) -> (Bytes, u64) {
     }
     let records = builder.record_count() as u64;
     (builder.build().bytes().clone(), records)
+}
+
+/// Encodes a request with the benchmarks' client id, for a load that has its own sockets.
+pub(crate) fn request_frame<R: Request>(
+    correlation_id: i32,
+    version: i16,
+    request: &R,
+) -> Result<Bytes, String> {
+    let encoded = encode_request(correlation_id, Some(static_str(CLIENT_ID)), version, request);
+    encoded.map(Encoded::into_bytes).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use admin_client::ClientAdmin;
 use base::{Offset, Uuid};
 use bytes::Bytes;
 use client::succeeded;

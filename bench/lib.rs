@@ -21,6 +21,7 @@ mod machine;
 mod prebuilt;
 mod servers;
 mod statistics;
+mod step;
 pub mod suite;
 mod sustained;
 mod tools;
@@ -28,7 +29,8 @@ pub mod volume;
 mod warmup;
 mod work;
 
-pub use client::{Client, Topic};
+pub use admin_client::Topic;
+pub use client::Client;
 pub use frames::BatchShape;
 pub use load::{Load, Outcome, Pace, Plan, RequestSource, Transfer};
 pub use loadgen::{Latencies, Schedule};

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use client::{Client, Topic};
+use admin_client::Topic;
+use client::Client;
 
 use crate::frames::BatchShape;
 use crate::load::{Load, Pace, Plan};

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use admin_client::ClientAdmin;
 use client::Client;
 use harness::{Jvm, Member, Program, Properties, Proxy, Roles, kafka};
 

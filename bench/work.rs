@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use admin_client::Topic;
 use bytes::Bytes;
 use protocol::{FetchRequest, ProduceRequest, Records};
 use records::Batches;
 
+use crate::frames::request_frame;
 use crate::frames::{BatchShape, Frames};
 use crate::load::{RequestSource, Transfer};
 use client::frame::{check_correlation, read_response};
-use client::{Client, Topic, requests, succeeded};
-use loadgen::request_frame;
+use client::{Client, requests, succeeded};
 
 const PRODUCE_BUFFER_BYTES: usize = 4 << 10;
 const FETCH_BUFFER_BYTES: usize = 256 << 10;

@@ -1,5 +1,6 @@
 //! Requests with nearly as many elements as a request may have.
 
+use admin_client::ClientAdmin;
 use bytes::Bytes;
 use protocol::*;
 

@@ -1,5 +1,6 @@
 //! The costliest batches for each codec, compression level and topic config.
 
+use admin_client::ClientAdmin;
 use base::{Offset, Random};
 use bytes::Bytes;
 use protocol::*;

@@ -4,6 +4,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use admin_client::ClientAdmin;
 use base::Offset;
 use bytes::Bytes;
 use client::Client;

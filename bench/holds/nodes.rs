@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use admin_client::ClientAdmin;
 use base::Uuid;
 use client::Client;
 use harness::reserve_ports;
@@ -28,7 +29,7 @@ fn broker(sweep: &mut Sweep<'_>, cluster: Str) -> Result<(), String> {
     set!(register, broker_id = BROKER; cluster_id = cluster; incarnation_id = Uuid([3; 16]);
         log_dirs = DIRECTORIES.to_vec();
         listeners[it in ["PLAINTEXT"]] { name = it.into(); host = "127.0.0.1".into(); port = port; }
-        features[it in sweep.client.features()] {
+        features[it in sweep.client.features()?] {
             name = it.name.clone();
             min_supported_version = it.min_version; max_supported_version = it.max_version;
         }

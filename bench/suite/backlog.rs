@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Client, Topic};
+use admin_client::{ClientAdmin, Topic};
+use client::Client;
 use loadgen::significant;
 use rustix::fs::{Advice, fadvise};
 

@@ -6,7 +6,7 @@
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use loadgen::{Rate, Step, Workload, number, run_step};
+use loadgen::{Rate, Step, Workload, number};
 
 use super::normal;
 use super::scaling::Line;
@@ -15,6 +15,7 @@ use super::store::Measurement;
 use crate::machine::{move_to_server_core, pin_client};
 use crate::servers::Target;
 use crate::statistics::median;
+use crate::step::run_step;
 
 /// The columns of the result, which has a line for each rate.
 pub(super) const RATE: &str = "Records/s";

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use admin_client::ClientAdmin;
 use client::Client;
 use loadgen::number;
 

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::requests::assigned_topic;
+use admin_client::SessionAdmin;
+use admin_client::requests::assigned_topic;
 use loadgen::{Partitioner, Rate, Step, Workload, significant};
 
 use super::backlog::evict;
@@ -17,6 +18,7 @@ use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes};
 use super::{security, tiered, volumes};
 use crate::servers::corelane_binary;
+use crate::step::run_step;
 
 const BYSTANDER: &str = "bystander";
 const OTHERS: &str = "others";
@@ -121,15 +123,7 @@ fn observe(
         let start = |topic, load, rate| {
             let (mut cluster, rate) = (testbed.cluster.fork(), Rate(Some(rate)));
             scope.spawn(move || {
-                loadgen::run_step(
-                    &mut cluster,
-                    topic,
-                    &load,
-                    rate,
-                    EVENT_TIMEOUT,
-                    stop,
-                    &mut |_| (),
-                )
+                run_step(&mut cluster, topic, &load, rate, EVENT_TIMEOUT, stop, &mut |_| ())
             })
         };
         let loads =

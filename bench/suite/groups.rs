@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use client::Topic;
+use admin_client::Topic;
 use loadgen::significant;
 use protocol::Str;
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use admin_client::Topic;
 use base::Uuid;
 use bytes::Bytes;
 use client::frame::read_response;
-use client::{Topic, succeeded};
-use loadgen::request_frame;
+use client::succeeded;
 use protocol::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, Str};
 
+use crate::frames::request_frame;
 use crate::load::{RequestSource, Transfer};
 
 const HEARTBEAT_VERSION: i16 = 1;

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use admin_client::ClientAdmin;
 use base::Uuid;
 use client::{Client, succeeded};
 use loadgen::number;
@@ -77,12 +78,13 @@ fn register_empty_broker(client: &mut Client) -> Result<(), String> {
         port: harness::reserve_ports(1)?,
         ..Default::default()
     };
+    let features = client.features()?.iter().map(feature).collect();
     let registered = client.call(&BrokerRegistrationRequest {
         broker_id: EMPTY_BROKER,
         cluster_id,
         incarnation_id: Uuid(*b"fake-incarnation"),
         listeners: vec![listener],
-        features: client.features().iter().map(feature).collect(),
+        features,
         rack: None,
         log_dirs: vec![Uuid(*b"fake-log-dir....")],
         ..Default::default()

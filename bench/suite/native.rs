@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_client::ClientAdmin;
 use client::Client;
 use loadgen::{Rate, Workload, significant};
 

@@ -8,11 +8,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use loadgen::{Compression, Interval, Keys, Rate, Step, Workload, number, run_step};
+use loadgen::{Compression, Interval, Keys, Rate, Step, Workload, number};
 
 use super::session::{MEASURED_ROUNDS, Round, Session};
 use super::store::Measurement;
 use crate::statistics::median;
+use crate::step::run_step;
 
 /// The column with the end-to-end p99 in milliseconds.
 pub(super) const P99: &str = "p99";

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use admin_client::{ClientAdmin, SessionAdmin};
 use client::Client;
 use loadgen::significant;
 

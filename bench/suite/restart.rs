@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use admin_client::ClientAdmin;
 use client::Client;
 
 use super::session::Session;

@@ -9,6 +9,7 @@ use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes, resident_megabytes};
 use crate::statistics::median;
+use crate::step::run_step;
 
 const COLUMNS: [&str; 7] =
     ["Minute", "Records/s", "Produce p99, ms", END_TO_END, MEMORY, "Logs, MB", "Retried errors"];
@@ -48,8 +49,7 @@ pub(super) fn run(session: &mut Session<'_>) -> Result<Measurement, String> {
         let line = COLUMNS.into_iter().zip(cells);
         result.table.push(line.filter_map(|(name, cell)| Some((name.to_owned(), cell?))).collect());
     };
-    let step =
-        loadgen::run_step(cluster, TOPIC, &load, Rate(Some(rate)), interval, &stop, &mut sample)?;
+    let step = run_step(cluster, TOPIC, &load, Rate(Some(rate)), interval, &stop, &mut sample)?;
     step.check_complete()?;
     let written = step.acknowledged * u64::from(load.record_size) * nodes.len() as u64;
     if log_bytes(nodes, TOPIC) >= written.min(LOG_BYTES_MAX) || stop.into_inner() {

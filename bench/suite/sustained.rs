@@ -11,6 +11,7 @@ use super::store::Measurement;
 use super::testbed::Testbed;
 use crate::disk::{self, Mode};
 use crate::servers::Target;
+use crate::step::run_step;
 use crate::sustained::{Figures, REPLICAS, Retention};
 
 const PARTITIONS: i32 = 12;
@@ -99,7 +100,7 @@ fn load(session: &mut Session<'_>, topic: &str, rate: Option<f64>) -> Result<Fig
     };
     let (Testbed { cluster, .. }, second) = (&mut *session.testbed, Duration::from_secs(1));
     let target = Rate(rate.map(|rate| rate as u64));
-    let step = loadgen::run_step(cluster, topic, &load, target, second, &stop, &mut count)?;
+    let step = run_step(cluster, topic, &load, target, second, &stop, &mut count)?;
     // After a stop, the client waits only briefly for its outstanding records.
     if !stop.into_inner() {
         rate.ok_or("the run at full speed timed out")?;

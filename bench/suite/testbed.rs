@@ -7,9 +7,10 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::SortedMap;
 use client::requests::new_topic;
-use client::{Client, Topic, succeeded};
+use client::{Client, succeeded};
 use client::{ClientSettings, Session};
 use harness::Process;
 use loadgen::{Partitioner, Rate, Step, Workload};
@@ -20,6 +21,7 @@ use super::object_store::{Backend, ObjectStore};
 use crate::callgrind;
 use crate::cluster::{self, Roles, Secured, retry};
 use crate::servers::{LaunchOptions, Node, Target};
+use crate::step::run_step;
 
 /// Deleted topics leave the disk at once. Nothing else differs from the defaults.
 const PROMPT_DELETION: [(&str, &str); 2] =
@@ -223,8 +225,7 @@ impl Testbed {
         rate: Rate,
     ) -> Result<Step, String> {
         let (interval, stop) = (Duration::from_secs(60), AtomicBool::new(false));
-        let step =
-            loadgen::run_step(&mut self.cluster, topic, load, rate, interval, &stop, &mut |_| ())?;
+        let step = run_step(&mut self.cluster, topic, load, rate, interval, &stop, &mut |_| ())?;
         step.check_complete()?;
         Ok(step)
     }

@@ -5,7 +5,8 @@ use std::fs;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use client::{Client, Topic};
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
+use client::Client;
 use loadgen::significant;
 
 use super::session::{MEASURED_ROUNDS, Round, Session};

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::time::{Duration, Instant};
 
+use admin_client::SessionAdmin;
 use client::requests::new_topic;
 use harness::{Child, kafka};
 use loadgen::{Latencies, significant};

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use admin_client::{ClientAdmin, SessionAdmin};
 use client::Client;
 use loadgen::{Partitioner, Rate, Workload, significant};
 use rustix::fs::syncfs;

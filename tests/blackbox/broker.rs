@@ -14,6 +14,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::thread;
 
+use admin_client::ClientAdmin;
 use client::Client;
 use faultfs::Unsynced;
 use harness::{Jvm, Layout, Member, Node, Process, Program, Properties, Roles, kafka};

@@ -1,8 +1,8 @@
 //! The library of the black-box tests: nodes as processes, clients, and Kafka's tools.
 //!
 //! `CORELANE_TEST_TARGET=kafka` runs the tests against Apache Kafka, to validate their
-//! expectations. Depends on `harness` and `client`. The tests share only the broker's codecs
-//! (`protocol`, `records`), which `tests/crossproof` compares with Kafka's classes.
+//! expectations. Depends on `harness`, `client` and `admin_client`. The tests share only the
+//! broker's codecs (`protocol`, `records`), which `tests/crossproof` compares with Kafka's classes.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

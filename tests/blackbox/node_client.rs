@@ -3,8 +3,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::requests::{self, EARLIEST, LATEST};
-use client::{Client, Fetched, PartitionInfo};
+use admin_client::PartitionInfo;
+use admin_client::requests::{self, EARLIEST, LATEST};
+use client::{Client, Fetched};
 use protocol::{
     DeleteTopicsRequest, ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, Records, Request,
 };

@@ -3,13 +3,11 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use admin_client::requests::{EARLIEST, LATEST, assigned_topic, new_topic};
+use admin_client::{ClientAdmin, PartitionInfo, SessionAdmin, Topic};
 use base::Offset;
 use client::error::unavailable;
-use client::requests::{EARLIEST, LATEST, assigned_topic, new_topic};
-use client::{
-    Client, ClientSettings, ConfigResource, Error, ErrorKind, PartitionInfo, Record, Result,
-    Session, Topic,
-};
+use client::{Client, ClientSettings, ConfigResource, Error, ErrorKind, Record, Result, Session};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{ErrorCode, Request, describe_quorum_response};
 use records::{BatchBuilder, Compression, NewRecord};

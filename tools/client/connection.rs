@@ -2,16 +2,15 @@
 
 use std::io::{Read, Write};
 use std::marker::PhantomData;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::ops::RangeInclusive;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::api_versions_response::SupportedFeatureKey;
 use protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, EncodeError, Encoded, ErrorCode, Message,
-    Request, RequestHeader, SOFTWARE_NAME, Str, encode_request, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoded, ErrorCode, Request, SOFTWARE_NAME,
+    Str, encode_request, static_str,
 };
 use sasl::{ClientLogin, LoginStep};
 
@@ -30,7 +29,6 @@ pub struct Client {
     client_id: Str,
     /// By API key. Empty until the versions are negotiated.
     versions: Vec<(i16, RangeInclusive<i16>)>,
-    features: Vec<SupportedFeatureKey>,
     correlation_id: i32,
     is_strict: bool,
 }
@@ -51,11 +49,6 @@ impl<R> InFlight<R> {
 }
 
 impl Client {
-    /// Connects without TLS or SASL, and negotiates versions.
-    pub fn connect(address: SocketAddr) -> Result<Self> {
-        Self::open(&address.to_string(), &ClientSettings::default())
-    }
-
     /// Connects to `HOST:PORT`, negotiates versions and authenticates.
     pub fn open(address: &str, settings: &ClientSettings) -> Result<Self> {
         let mut client = Self::open_transport(address, settings)?;
@@ -81,7 +74,6 @@ impl Client {
             stream: settings.connect(address)?,
             client_id: settings.client_id().unwrap_or(SOFTWARE_NAME).into(),
             versions: Vec::new(),
-            features: Vec::new(),
             correlation_id: 0,
             is_strict: settings.is_strict,
         })
@@ -141,36 +133,11 @@ impl Client {
         version: i16,
         request: &R,
     ) -> Result<(InFlight<R>, Encoded)> {
-        let correlation_id = self.next_correlation_id();
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let correlation_id = self.correlation_id;
         let frame = encode_request(correlation_id, Some(self.client_id.clone()), version, request);
         let in_flight = InFlight { correlation_id, version, request: PhantomData };
-        Ok((in_flight, frame.map_err(encode_error)?))
-    }
-
-    /// Sends a body that the caller has encoded, and returns the body of the response.
-    pub fn call_body(&mut self, api: ApiKey, version: i16, body: &[u8]) -> Result<Bytes> {
-        let correlation_id = self.send_body(api, version, body)?;
-        let frame = self.read_response_frame(api, correlation_id)?;
-        Ok(read_header(api, version, frame)?.1.rest())
-    }
-
-    /// Sends a body that the caller has encoded. Returns the correlation id.
-    pub fn send_body(&mut self, api: ApiKey, version: i16, body: &[u8]) -> Result<i32> {
-        let correlation_id = self.next_correlation_id();
-        let header = RequestHeader {
-            request_api_key: api.code(),
-            request_api_version: version,
-            correlation_id,
-            client_id: Some(self.client_id.clone()),
-            ..Default::default()
-        };
-        let header = header.to_bytes(api.request_header_version(version)).map_err(encode_error)?;
-        let bytes = header.len() + body.len();
-        let length = i32::try_from(bytes)
-            .map_err(|_| encode_error(EncodeError::TooLong { field: "a frame", bytes }))?;
-        let frame = [&length.to_be_bytes()[..], &header, body].concat();
-        self.send_bytes(&frame).map_err(|error| error.context(api))?;
-        Ok(correlation_id)
+        Ok((in_flight, frame.map_err(|error| Error::new(ErrorKind::Encode, error.to_string()))?))
     }
 
     /// Writes bytes unchanged: whole frames with their length prefixes, or a part of one.
@@ -211,11 +178,6 @@ impl Client {
         self.common_version(R::API_KEY, R::VERSIONS)
     }
 
-    /// The features that the node supports, each with its range of levels.
-    pub fn features(&self) -> &[SupportedFeatureKey] {
-        &self.features
-    }
-
     /// The socket, to set its options or to poll it.
     pub fn socket(&self) -> &TcpStream {
         self.stream.socket()
@@ -230,8 +192,6 @@ impl Client {
         let response = self.api_versions()?;
         let apis = response.api_keys.iter();
         self.versions = apis.map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
-        self.features = response.supported_features;
-        self.features.retain(|feature| *feature.name != *SOFTWARE_NAME);
         Ok(())
     }
 
@@ -263,18 +223,9 @@ impl Client {
         })
     }
 
-    fn next_correlation_id(&mut self) -> i32 {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        self.correlation_id
-    }
-
     fn read_response_frame(&mut self, api: ApiKey, correlation_id: i32) -> Result<Bytes> {
         let frame = self.read_frame().map_err(|error| error.context(api))?;
         check_correlation(&frame, correlation_id)?;
         Ok(frame)
     }
-}
-
-fn encode_error(error: EncodeError) -> Error {
-    Error::new(ErrorKind::Encode, error.to_string())
 }

@@ -1,7 +1,7 @@
 //! The blocking Kafka protocol client of the command line, the benchmarks and the black-box tests.
 //!
-//! [`Client`] is a connection to one node. It sends any request of crate `protocol`, and has a
-//! method for each common operation. [`Session`] routes requests to leaders, coordinators and the
+//! [`Client`] is a connection to one node. It sends any request of crate `protocol`, and has
+//! methods for records and offsets. [`Session`] routes requests to leaders, coordinators and the
 //! controller, and retries while those move. [`requests`] builds common requests for callers that
 //! choose the version or pipeline them. [`ConnectionOptions`] select a cluster on the command line.
 //! [`Software`] distinguishes Corelane from the releases of Kafka. [`GroupMember`], [`BatchWindow`]
@@ -9,11 +9,10 @@
 //!
 //! Depends on `protocol` and `records` for messages, and on `tls`, `sasl` and `login` for secured
 //! listeners. It omits batching, assignors, the loops of producers and consumers, transactions and
-//! SASL re-authentication.
+//! SASL re-authentication. Crate `admin_client` adds the operations that only tests use.
 #![allow(clippy::disallowed_methods, reason = "a blocking client reads clocks and waits")]
 
 mod aborted;
-mod admin;
 mod command_line;
 mod connection;
 pub mod error;
@@ -39,7 +38,6 @@ mod transport;
 pub mod units;
 
 pub use aborted::AbortFilter;
-pub use admin::Topic;
 pub use command_line::{ConnectionOptions, Target, parse_address, parse_addresses, stop_on_signal};
 pub use connection::{Client, InFlight};
 pub use error::{Error, ErrorKind, Result, succeeded};
@@ -51,7 +49,7 @@ pub use partitions::{Fetched, Record};
 pub use profiles::Profiles;
 pub use properties::{BOOTSTRAP_SERVERS, read_properties};
 pub use requests::ConfigResource;
-pub use session::{Layout, PartitionInfo, Session, connect_broker};
+pub use session::{Session, connect_broker};
 pub use software::{KAFKA_3_9_LEVEL, Software, broker_version};
 pub use text::read_text;
 pub use transport::{ClientSettings, Stream, join_address};

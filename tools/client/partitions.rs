@@ -4,10 +4,9 @@ use bytes::{Buf, Bytes};
 use protocol::{ApiKey, ErrorCode, Records};
 use records::{Batch, BatchError, RecordHeader};
 
-use crate::admin::Topic;
 use crate::connection::Client;
 use crate::error::{Error, Result, single, succeeded};
-use crate::requests::{self, LATEST, version_max};
+use crate::requests::{self, version_max};
 
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 /// The largest accepted record after decompression.
@@ -99,7 +98,7 @@ impl Client {
         Fetched::decode(result.records.as_ref(), offset)
     }
 
-    /// The offset for a timestamp, [`LATEST`] or [`requests::EARLIEST`].
+    /// The offset for a timestamp, [`requests::LATEST`] or [`requests::EARLIEST`].
     pub fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> Result<i64> {
         single(self.list_offsets(topic, &[partition], timestamp)?)
     }
@@ -119,10 +118,5 @@ impl Client {
         }
         offsets.sort_unstable();
         Ok(offsets.into_iter().map(|(_, offset)| offset).collect())
-    }
-
-    /// The end offsets of all partitions of a topic, by partition index.
-    pub fn end_offsets(&mut self, topic: &Topic) -> Result<Vec<i64>> {
-        self.list_offsets(&topic.name, &Vec::from_iter(0..topic.partitions), LATEST)
     }
 }

@@ -1,21 +1,16 @@
 //! Common requests, with the defaults of Kafka's clients. Topics are identified by name.
 
 use bytes::Bytes;
-use protocol::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::metadata_request::MetadataRequestTopic;
-use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::offset_fetch_request::OffsetFetchRequestTopic;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
     ApiKey, CreateTopicsRequest, DescribeConfigsRequest, DescribeQuorumRequest, FetchRequest,
-    IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetFetchRequest, ProduceRequest, Records, Str, describe_quorum_request, static_str,
+    IncrementalAlterConfigsRequest, ListOffsetsRequest, ProduceRequest, Records, Str,
+    describe_quorum_request, static_str,
 };
 
 /// The timestamp by which ListOffsets asks for the end offset.
@@ -69,13 +64,6 @@ pub fn version_max(api: ApiKey) -> i16 {
     }
 }
 
-/// Describes the brokers and one topic. Does not create the topic.
-pub fn metadata(topic: &str) -> MetadataRequest {
-    let topic = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
-    let topics = Some(vec![topic]);
-    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
-}
-
 /// Creates one topic.
 pub fn create_topic(topic: CreatableTopic) -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], ..Default::default() }
@@ -102,17 +90,6 @@ pub fn new_topic(
     }
 }
 
-/// A topic with these replicas for each partition, the preferred leader first.
-pub fn assigned_topic(name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) -> CreatableTopic {
-    let assignment = |(partition_index, brokers): (i32, &&[i32])| CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: brokers.to_vec(),
-        ..Default::default()
-    };
-    let assignments = (0..).zip(replicas).map(assignment).collect();
-    CreatableTopic { assignments, ..new_topic(name, -1, -1, configs) }
-}
-
 /// Appends an encoded batch to one partition. Up to version 12.
 pub fn produce(topic: &str, partition: i32, acks: i16, batch: impl Into<Bytes>) -> ProduceRequest {
     let records = Some(Records::Bytes(batch.into()));
@@ -136,33 +113,19 @@ pub fn fetch(topic: &str, partition: i32, fetch_offset: i64, max_bytes: i32) -> 
 
 /// Looks up a timestamp, [`LATEST`] or [`EARLIEST`] in these partitions.
 pub fn list_offsets(topic: &str, partitions: &[i32], timestamp: i64) -> ListOffsetsRequest {
+    let topics = vec![list_offsets_topic(topic.into(), partitions, timestamp)];
+    ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }
+}
+
+/// One topic of a request like [`list_offsets`].
+pub fn list_offsets_topic(name: Str, partitions: &[i32], timestamp: i64) -> ListOffsetsTopic {
     let partition = |&partition_index| ListOffsetsPartition {
         partition_index,
         timestamp,
         ..Default::default()
     };
     let partitions = partitions.iter().map(partition).collect();
-    let topics = vec![ListOffsetsTopic { name: topic.into(), partitions, ..Default::default() }];
-    ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }
-}
-
-/// Commits one offset without being a member of the group. Up to version 9.
-pub fn offset_commit(group: &str, topic: &str, partition: i32, offset: i64) -> OffsetCommitRequest {
-    let partitions = vec![OffsetCommitRequestPartition {
-        partition_index: partition,
-        committed_offset: offset,
-        committed_metadata: None,
-        ..Default::default()
-    }];
-    let topic = OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() };
-    OffsetCommitRequest { group_id: group.into(), topics: vec![topic], ..Default::default() }
-}
-
-/// Reads one committed offset. Up to version 7.
-pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> OffsetFetchRequest {
-    let (name, partition_indexes) = (topic.into(), vec![partition]);
-    let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
-    OffsetFetchRequest { group_id: group.into(), topics: Some(vec![topic]), ..Default::default() }
+    ListOffsetsTopic { name, partitions, ..Default::default() }
 }
 
 /// Sets configs, and deletes those whose value is `None`.

@@ -2,7 +2,6 @@
 
 mod connections;
 mod metadata;
-mod topics;
 
 use std::sync::Arc;
 use std::thread;
@@ -14,7 +13,6 @@ use protocol::{ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str}
 
 pub use self::connections::{ANY_BROKER, Connections, Sent};
 pub use self::metadata::{ByPartition, Metadata, Partition, by_topic, label, partition_id};
-pub use self::topics::{Layout, PartitionInfo};
 use crate::connection::Client;
 use crate::error::{
     Error, ErrorKind, Result, check, explain_denial, has_code, omitted, single, unavailable,
@@ -256,11 +254,6 @@ impl Session {
             self.refresh(Some(&[]))?;
         }
         connect_broker(broker, self.connections.address(broker)?, self.settings())
-    }
-
-    /// Opens a new connection to the coordinator of a group.
-    pub fn coordinator(&mut self, group: &str) -> Result<Client> {
-        self.connect_to(Route::Group(group))
     }
 
     /// Opens a new connection to the current coordinator of a [`Route::Group`] or a

@@ -1,12 +1,12 @@
 //! A connection against a scripted server on loopback.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Offset;
-use protocol::{ApiKey, ErrorCode, HeartbeatRequest, Message, Records, encode_request};
+use protocol::{ErrorCode, HeartbeatRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord};
 use rustls::{CertificateError, OtherError};
 
@@ -80,21 +80,6 @@ fn only_a_strict_client_rejects_trailing_bytes() {
     };
     assert_eq!(call(ClientSettings::default()), Ok(()));
     assert_eq!(call(ClientSettings::default().strict()), Err(ErrorKind::Decode));
-}
-
-#[test]
-fn an_encoded_body_is_framed_like_a_typed_request() {
-    let request = HeartbeatRequest { group_id: "group".into(), ..Default::default() };
-    // Version 4 has the flexible header.
-    for version in [0, 4] {
-        let (mut client, mut server) = pair();
-        client.send_body(ApiKey::Heartbeat, version, &request.to_bytes(version).unwrap()).unwrap();
-        drop(client);
-        let mut received = Vec::new();
-        server.read_to_end(&mut received).unwrap();
-        let expected = encode_request(1, Some("corelane".into()), version, &request).unwrap();
-        assert_eq!(received, expected.into_bytes());
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `corelane bench`: open-loop produce and end-to-end latency of any Kafka-protocol cluster.
 //!
-//! [`run_step`] loads the topics at one rate. `bench/` uses it, and shares the schedule and the
+//! [`measure_step`] loads the topics at one rate. `bench/` uses it, and shares the schedule and the
 //! histograms.
 //!
 //! Depends on `client` for connections and metadata, and on `protocol` and `records` for requests.
@@ -57,9 +57,9 @@ mod workload;
 pub use clock::ClockOffset;
 pub use details::{Backlog, Details, Pause, Stall, Verification};
 pub use latency::{Distribution, Latencies};
-pub use link::request_frame;
+pub use link::CLIENT_ID;
 pub use marks::Causes;
 pub use results::{Interval, Step, number, significant};
 pub use schedule::Schedule;
-pub use step::run_step;
+pub use step::measure_step;
 pub use workload::{Acks, Compression, GroupProtocol, Keys, Partitioner, Rate, Workload};

@@ -7,26 +7,16 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use client::frame::{check_correlation, read_header, read_response};
 use client::{Client, Error};
-use protocol::{ApiKey, Encoded, Part, Request, encode_request, static_str};
+use protocol::{ApiKey, Part, Request};
 
 use crate::input::Input;
 use crate::payload::Batch;
 
 /// The default client id of benchmarks. Its length is part of every frame's size.
-pub(crate) const CLIENT_ID: &str = "bench";
+pub const CLIENT_ID: &str = "bench";
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 /// The kernel's limit, `IOV_MAX`.
 const PARTS_PER_WRITE: usize = 1_024;
-
-/// Encodes a request with the benchmarks' client id, for a load that has its own sockets.
-pub fn request_frame<R: Request>(
-    correlation_id: i32,
-    version: i16,
-    request: &R,
-) -> Result<Bytes, String> {
-    let encoded = encode_request(correlation_id, Some(static_str(CLIENT_ID)), version, request);
-    encoded.map(Encoded::into_bytes).map_err(|error| error.to_string())
-}
 
 /// A request that awaits its response.
 pub(crate) struct Pending {

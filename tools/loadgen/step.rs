@@ -27,22 +27,9 @@ const QUEUED_INTERVALS_MAX: usize = 64;
 ///
 /// # Errors
 /// The workload is inconsistent, a leader is unreachable at the start, a topic is deleted, or a
-/// broker returns an error that is not retriable.
-pub fn run_step(
-    session: &mut Session,
-    topic: &str,
-    workload: &Workload,
-    rate: Rate,
-    interval: Duration,
-    stop: &AtomicBool,
-    progress: &mut dyn FnMut(&Interval),
-) -> Result<Step, String> {
-    let mut step = measure_step(session, topic, workload, rate, interval, stop, progress)?;
-    step.details.failure.take().map_or(Ok(step), Err)
-}
-
-/// Like [`run_step`], but an error after the first acknowledgement is part of the result.
-pub(crate) fn measure_step(
+/// broker returns an error that is not retriable. An error after the first acknowledgement is
+/// part of the result instead.
+pub fn measure_step(
     session: &mut Session,
     topic: &str,
     workload: &Workload,

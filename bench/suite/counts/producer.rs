@@ -2,8 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::{Offset, ProducerEpoch, ProducerId};
-use client::{Client, Topic, requests, succeeded};
+use client::{Client, requests, succeeded};
 use protocol::produce_request::PartitionProduceData;
 use protocol::{InitProducerIdRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord};

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use admin_client::requests::{self, assigned_topic};
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::Random;
 use clap::ValueEnum;
-use client::requests::{self, assigned_topic};
-use client::{Client, Fetched, Topic, succeeded};
+use client::{Client, Fetched, succeeded};
 
 use super::producer::Producer;
 use super::{ROLES, wide};

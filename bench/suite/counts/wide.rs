@@ -1,7 +1,8 @@
 //! Consumers of many partitions.
 
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::Random;
-use client::{Client, Fetched, Topic, requests, succeeded};
+use client::{Client, Fetched, requests, succeeded};
 use protocol::FetchRequest;
 use protocol::fetch_request::FetchPartition;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use admin_client::SessionAdmin;
 use harness::Child;
 
 use super::trial::Trial;

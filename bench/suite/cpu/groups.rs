@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Client, Topic, succeeded};
+use admin_client::Topic;
+use client::{Client, succeeded};
 use protocol::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
 use protocol::{Str, StreamsGroupHeartbeatRequest};
 

@@ -2,6 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
+use admin_client::{ClientAdmin, SessionAdmin};
 use base::{Offset, ProducerEpoch, ProducerId, Random};
 use bytes::Bytes;
 use client::session::Route;

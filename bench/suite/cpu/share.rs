@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::TopicId;
 use bytes::Bytes;
 use client::frame::read_response;
-use client::{Client, Topic, succeeded};
-use loadgen::request_frame;
+use client::{Client, succeeded};
 use protocol::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use protocol::{ShareFetchRequest, ShareGroupHeartbeatRequest, Str};
 
 use crate::cluster::retry;
+use crate::frames::request_frame;
 use crate::load::{Load, Plan, RequestSource, Transfer};
 use crate::suite::members::{LEAVE_EPOCH, member_id};
 use crate::suite::testbed::Testbed;

@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use client::requests::{self, ConfigResource};
+use admin_client::requests::{self, ConfigResource};
+use admin_client::{ClientAdmin, SessionAdmin};
 use client::{Client, succeeded};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::{

@@ -7,6 +7,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use protocol::{ErrorCode, Request};
 
+use crate::frames::request_frame;
 use crate::servers::Target;
 use crate::statistics::median;
 use crate::suite::session::{MEASURED_ROUNDS, Round, Session};
@@ -125,7 +126,7 @@ impl Trial<'_> {
         request: &R,
         check: impl Fn(&R::Response) -> Result<u64, String>,
     ) -> Result<Measurement, String> {
-        let (mut client, frame) = (self.connect()?, loadgen::request_frame(0, version, request)?);
+        let (mut client, frame) = (self.connect()?, request_frame(0, version, request)?);
         self.repeat(count, || {
             client.send_bytes(&frame)?;
             check(&client::frame::read_response::<R>(client.read_frame()?, version)?.1)

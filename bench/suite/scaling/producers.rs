@@ -5,7 +5,8 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
 
-use client::{Client, Topic};
+use admin_client::{ClientAdmin, Topic};
+use client::Client;
 use core_affinity::CoreId;
 use loadgen::Latencies;
 use protocol::ProduceRequest;

@@ -1,5 +1,6 @@
 //! Addresses of nodes that are unreachable, have changed, or lead to another node.
 
+use admin_client::ClientAdmin;
 use blackbox::{Broker, CLUSTER_ID, Target, TestClient, await_that, free_port, target};
 use client::requests;
 use harness::Proxy;

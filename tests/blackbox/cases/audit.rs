@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
+use admin_client::requests;
 use blackbox::connection::open_as;
 use blackbox::responses::await_ok;
 use blackbox::{Broker, Running, Target, corelane, target};
 use broker_shard::handlers::audit::Audit;
-use client::requests;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{

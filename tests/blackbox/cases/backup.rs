@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use admin_client::SessionAdmin;
 use blackbox::{
     Broker, CLUSTER_ID, Cluster, Finished, Running, TestClient, await_that, corelane, kcat,
     shell_block,

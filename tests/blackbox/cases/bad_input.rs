@@ -4,11 +4,12 @@ use std::io::{ErrorKind, Write};
 use std::net::Shutdown;
 use std::time::Duration;
 
+use admin_client::requests;
 use base::Uuid;
 use blackbox::connection::{assert_closed, ping, produce_result};
 use blackbox::wire::{Batch, Bytes, frame, request};
 use blackbox::{Broker, Target, target};
-use client::{Client, requests};
+use client::Client;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use protocol::{ApiKey, ApiVersionsRequest, ErrorCode, FetchRequest, Message, MetadataRequest};

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, thread};
 
+use admin_client::ClientAdmin;
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Cluster, Running, await_that, corelane, free_port, segments,
 };

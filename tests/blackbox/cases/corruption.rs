@@ -6,6 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use admin_client::SessionAdmin;
 use blackbox::wire::Bytes;
 use blackbox::{Broker, Running, Target, TestClient, kcat, single_record_batch, target};
 use client::ErrorKind;

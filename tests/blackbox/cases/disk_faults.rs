@@ -1,6 +1,7 @@
 //! EIO, ENOSPC and power loss under a broker, on faultfs. Kafka cannot run these tests: it exits on
 //! a full disk, and a power loss discards the directories that its `format` created.
 
+use admin_client::ClientAdmin;
 use blackbox::wire::Batch;
 use blackbox::{Broker, NodeClient, Target, await_that, target};
 use client::ConfigResource;

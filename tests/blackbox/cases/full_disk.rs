@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use admin_client::PartitionInfo;
 use base::Random;
 use blackbox::{Cluster, NodeClient, Running, await_that, free_port};
-use client::PartitionInfo;
 use protocol::{ElectLeadersRequest, ErrorCode};
 
 use crate::load::ReplicatedLoad;

@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups` and `kafka-groups`.
 
+use admin_client::requests;
 use blackbox::{Broker, Running, await_that};
-use client::requests;
 use protocol::{ErrorCode, FetchRequest, FindCoordinatorRequest};
 
 #[test]

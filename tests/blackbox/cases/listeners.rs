@@ -4,12 +4,12 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
+use admin_client::requests;
 use blackbox::wire::Batch;
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Cluster, NodeClient, Target, await_that, connection,
     free_port, target,
 };
-use client::requests;
 use protocol::{ApiKey, ApiVersionsRequest, ErrorCode, MetadataRequest};
 
 /// How long a write or a connect has to make no progress to count as blocked.

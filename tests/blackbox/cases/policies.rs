@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::Command;
 
+use admin_client::requests;
 use blackbox::connection::open_as;
 use blackbox::responses::{await_ok, errors};
 use blackbox::{Broker, Cluster, Finished, Running, Target, await_that, corelane, target};
-use client::{ConfigResource, requests};
+use client::ConfigResource;
 use protocol::streams_group_heartbeat_request::TopicInfo;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{

@@ -1,7 +1,7 @@
 //! What differs when the broker and the controller are separate processes with their own settings.
 
+use admin_client::requests;
 use blackbox::{Broker, Cluster, Target, await_that};
-use client::requests;
 use protocol::{ErrorCode, MetadataRequest};
 
 const UNKNOWN_TOPIC_OR_PARTITION: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;

@@ -1,5 +1,6 @@
 //! The membership of share groups (KIP-932) and the administration of their offsets.
 
+use admin_client::SessionAdmin;
 use blackbox::{Broker, Cluster};
 use client::succeeded;
 use protocol::alter_share_group_offsets_request::{

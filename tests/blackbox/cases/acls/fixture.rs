@@ -1,5 +1,6 @@
 //! Nodes with an authorizer, and a client for any API.
 
+use admin_client::ClientAdmin;
 use blackbox::responses::call_ok;
 use blackbox::{Broker, CLUSTER_ID, await_that, connection, free_port};
 use client::ErrorKind;

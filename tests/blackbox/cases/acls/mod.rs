@@ -4,13 +4,13 @@ mod codec;
 pub(crate) mod fixture;
 mod matrix;
 
+use admin_client::requests::{self, LATEST, new_topic};
 use blackbox::responses::{await_ok, call_ok, errors};
 use blackbox::wire::Batch;
 use blackbox::{
     Broker, CLUSTER_ID, Cluster, NodeClient, Target, await_that, connection, free_port, target,
 };
 use client::ConfigResource;
-use client::requests::{self, LATEST, new_topic};
 use fixture::{AUTHORIZER, Client, PASSWORD, Secured, login};
 use protocol::delete_acls_request::DeleteAclsFilter;
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
 
+use admin_client::SessionAdmin;
 use blackbox::{Broker, CLUSTER_ID, Running};
 use client::{ClientSettings, Session};
 use tempfile::TempDir;

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use admin_client::ClientAdmin;
 use blackbox::wire::{Batch, recent_timestamp};
 use blackbox::{
     Broker, Finished, NodeClient, Running, Target, await_that, connection, corelane, target,

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use admin_client::requests::assigned_topic;
 use blackbox::{Target, TestClient, WAIT_TIMEOUT};
-use client::requests::assigned_topic;
 use client::{ConfigResource, succeeded};
 use harness::{retry, workspace_root};
 use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};

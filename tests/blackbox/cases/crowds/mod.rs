@@ -14,10 +14,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use admin_client::requests;
 use base::Random;
 use blackbox::responses::await_ok;
 use blackbox::{Broker, CLUSTER_ID, Program, Target, allow_open_files, target};
-use client::requests;
 use protocol::{FindCoordinatorRequest, InitProducerIdRequest};
 
 use self::clients::{Observer, Stopped};

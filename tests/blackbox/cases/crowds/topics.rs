@@ -1,8 +1,8 @@
 //! Topics are created, used at once, deleted under a waiting consumer, and created again.
 
+use admin_client::requests;
 use base::Random;
 use blackbox::wire::recent_timestamp;
-use client::requests;
 use protocol::ErrorCode;
 use records::Compression;
 

@@ -1,9 +1,9 @@
 //! A stable group with 600 unread records behind an open transaction. It has committed only in the
 //! partition that has 28 of them.
 
+use admin_client::requests;
 use blackbox::NodeClient;
 use blackbox::wire::Batch;
-use client::requests;
 use protocol::consumer_protocol_assignment::TopicPartition;
 use protocol::join_group_request::JoinGroupRequestProtocol;
 use protocol::sync_group_request::SyncGroupRequestAssignment;

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use admin_client::requests;
 use blackbox::wire::Batch;
 use blackbox::{Broker, NodeClient, Running, await_that, connection, corelane, free_port};
-use client::requests;
 use protocol::{ApiVersionsRequest, ErrorCode, FetchRequest, InitProducerIdRequest};
 use serde_json::{Value, json};
 

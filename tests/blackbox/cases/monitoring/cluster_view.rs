@@ -1,5 +1,6 @@
 //! The cluster-wide resources with hung, secured and Kafka nodes.
 
+use admin_client::ClientAdmin;
 use blackbox::{CLUSTER_ID, Certificates, Cluster, Target, await_that};
 use protocol::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use serde_json::{Value, json};

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 
+use admin_client::ClientAdmin;
 use blackbox::wire::Batch;
 use blackbox::{POLL_INTERVAL, Running, connection};
 use client::requests;

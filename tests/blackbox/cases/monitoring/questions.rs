@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use admin_client::ClientAdmin;
 use blackbox::wire::Batch;
 use blackbox::{Running, connection, corelane};
 use client::requests;

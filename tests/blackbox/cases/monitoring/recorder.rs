@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use admin_client::ClientAdmin;
 use client::{ClientSettings, Session, recordings, requests};
 use recording::{Event, FILE_NAME, Recordings, StallKind};
 

@@ -59,7 +59,7 @@ fn a_login_request_over_the_size_limit_closes_its_connection() {
     let broker = start(&[("sasl.server.max.receive.size", "500")]);
     assert_eq!([400, 500].map(|it| log_in(&broker, &"x".repeat(it)).1.is_some()), [true, false]);
     let (mut client, _) = log_in(&broker, "word");
-    let large = client::requests::metadata(&"x".repeat(600));
+    let large = admin_client::requests::metadata(&"x".repeat(600));
     client.send(12, &large).and_then(|it| client.receive(it)).expect("the limit has ended");
 }
 
@@ -71,7 +71,7 @@ fn a_session_ends_unless_the_client_authenticates_again() {
     assert_eq!(response.unwrap().session_lifetime_ms, 2_000);
     ping(&mut client).unwrap();
     sleep(Duration::from_millis(2_100));
-    client.send(12, &client::requests::metadata("t")).unwrap();
+    client.send(12, &admin_client::requests::metadata("t")).unwrap();
     assert_closed(&mut client);
 }
 

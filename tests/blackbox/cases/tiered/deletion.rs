@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use admin_client::ClientAdmin;
 use blackbox::{Target, await_that, target};
 use client::{ConfigResource, ErrorKind};
 use harness::Link;

@@ -1,11 +1,12 @@
 //! A stable group of each type, named after it, with one member and its progress in `orders`.
 
+use admin_client::requests;
 use base::Uuid;
 use blackbox::responses::{await_ok, call_ok};
 use blackbox::wire::Batch;
 use blackbox::{Broker, await_that};
 use bytes::Bytes;
-use client::{Client, ConfigResource, requests};
+use client::{Client, ConfigResource};
 use protocol::consumer_protocol_assignment::TopicPartition;
 use protocol::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,

@@ -1,19 +1,18 @@
-//! Creates and deletes one topic, and finds its leaders.
+//! Creates and deletes one topic, and finds leaders and coordinators.
 
 use std::thread;
 use std::time::Instant;
 
 use base::SortedMap;
+use client::error::{fatal, omitted, single, unavailable};
+use client::requests::{self, LATEST};
+use client::session::{Metadata, Route};
+use client::{Client, Error, ErrorKind, Result, Session, join_address, succeeded};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::metadata_response::MetadataResponsePartition;
 use protocol::{DeleteTopicsRequest, ErrorCode};
 
-use super::{Metadata, Route, Session};
-use crate::admin::{RETRY_BACKOFF, Topic};
-use crate::connection::Client;
-use crate::error::{Error, ErrorKind, Result, fatal, omitted, single, succeeded, unavailable};
-use crate::requests::{self, LATEST};
-use crate::transport::join_address;
+use crate::node::{RETRY_BACKOFF, Topic};
 
 /// The brokers of a cluster and the leaders of one topic.
 #[derive(Clone, Debug)]
@@ -43,9 +42,30 @@ pub struct PartitionInfo {
     pub offline_replicas: Vec<i32>,
 }
 
-impl Session {
+/// Common operations on a cluster.
+pub trait SessionAdmin {
     /// Fetches the metadata of a topic.
-    pub fn layout(&mut self, topic: &str) -> Result<Layout> {
+    fn layout(&mut self, topic: &str) -> Result<Layout>;
+
+    /// Opens a connection of the caller's own to the leader of a partition.
+    fn leader(&mut self, topic: &str, partition: i32) -> Result<Client>;
+
+    /// Creates a topic. It may have no leaders yet.
+    fn create_topic(&mut self, topic: CreatableTopic) -> Result<()>;
+
+    /// Deletes a topic.
+    fn delete_topic(&mut self, name: &str) -> Result<()>;
+
+    /// Waits for the request timeout until every partition's leader reports its end offset, and
+    /// returns these.
+    fn await_leaders(&mut self, topic: &str) -> Result<(Layout, Vec<i64>)>;
+
+    /// Opens a new connection to the coordinator of a group.
+    fn coordinator(&mut self, group: &str) -> Result<Client>;
+}
+
+impl SessionAdmin for Session {
+    fn layout(&mut self, topic: &str) -> Result<Layout> {
         self.refresh(Some(&[topic.into()])).map_err(|error| match error.kind() {
             ErrorKind::Kafka(_) => error,
             _ => error.context("cannot connect to the cluster"),
@@ -53,8 +73,7 @@ impl Session {
         Layout::new(topic, &self.metadata)
     }
 
-    /// Opens a connection of the caller's own to the leader of a partition.
-    pub fn leader(&mut self, topic: &str, partition: i32) -> Result<Client> {
+    fn leader(&mut self, topic: &str, partition: i32) -> Result<Client> {
         let layout = self.layout(topic)?;
         match layout.brokers.keys().find(|id| layout.leads(**id, partition)) {
             Some(id) => self.connect(*id),
@@ -62,8 +81,7 @@ impl Session {
         }
     }
 
-    /// Creates a topic. It may have no leaders yet.
-    pub fn create_topic(&mut self, topic: CreatableTopic) -> Result<()> {
+    fn create_topic(&mut self, topic: CreatableTopic) -> Result<()> {
         let context = format!("cannot create topic {:?}", &*topic.name);
         let request = requests::create_topic(topic);
         let created = self.write(Route::Controller, &request, &|response, is_repeated| {
@@ -77,8 +95,7 @@ impl Session {
         created.map_err(|error| error.context(context))
     }
 
-    /// Deletes a topic.
-    pub fn delete_topic(&mut self, name: &str) -> Result<()> {
+    fn delete_topic(&mut self, name: &str) -> Result<()> {
         let (topic_names, timeout_ms) = (vec![name.into()], self.write_timeout_ms());
         let request = DeleteTopicsRequest { topic_names, timeout_ms, ..Default::default() };
         self.write(Route::Controller, &request, &|response, is_repeated| match single(
@@ -94,13 +111,11 @@ impl Session {
         })
     }
 
-    /// Waits for the request timeout until every partition's leader reports its end offset, and
-    /// returns these.
-    pub fn await_leaders(&mut self, topic: &str) -> Result<(Layout, Vec<i64>)> {
+    fn await_leaders(&mut self, topic: &str) -> Result<(Layout, Vec<i64>)> {
         let deadline = Instant::now() + self.query_timeout();
         loop {
             let layout = self.layout(topic)?;
-            match self.end_offsets(&layout) {
+            match end_offsets(self, &layout) {
                 Ok(offsets) => return Ok((layout, offsets)),
                 Err(_) if Instant::now() < deadline => thread::sleep(RETRY_BACKOFF),
                 Err(error) => {
@@ -110,18 +125,8 @@ impl Session {
         }
     }
 
-    /// Keeps no connection, which would affect the placement of a benchmark's own connections.
-    fn end_offsets(&mut self, layout: &Layout) -> Result<Vec<i64>> {
-        let mut offsets = SortedMap::new();
-        for (broker, _) in layout.leading_brokers() {
-            let led: Vec<i32> = layout.led_by(broker).collect();
-            let ends = self.connect(broker)?.list_offsets(&layout.topic.name, &led, LATEST)?;
-            offsets.extend(led.into_iter().zip(ends));
-        }
-        if offsets.is_empty() || offsets.len() != layout.topic.partitions as usize {
-            return Err(unavailable("a partition has no leader"));
-        }
-        Ok(offsets.into_values().collect())
+    fn coordinator(&mut self, group: &str) -> Result<Client> {
+        self.connect_to(Route::Group(group))
     }
 }
 
@@ -168,4 +173,18 @@ impl From<&MetadataResponsePartition> for PartitionInfo {
             offline_replicas: described.offline_replicas.clone(),
         }
     }
+}
+
+/// Keeps no connection, which would affect the placement of a benchmark's own connections.
+fn end_offsets(session: &mut Session, layout: &Layout) -> Result<Vec<i64>> {
+    let mut offsets = SortedMap::new();
+    for (broker, _) in layout.leading_brokers() {
+        let led: Vec<i32> = layout.led_by(broker).collect();
+        let ends = session.connect(broker)?.list_offsets(&layout.topic.name, &led, LATEST)?;
+        offsets.extend(led.into_iter().zip(ends));
+    }
+    if offsets.is_empty() || offsets.len() != layout.topic.partitions as usize {
+        return Err(unavailable("a partition has no leader"));
+    }
+    Ok(offsets.into_values().collect())
 }
