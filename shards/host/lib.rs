@@ -6,7 +6,7 @@
 
 pub mod allocator;
 
-use runtime::{NodeSpec, RunError};
+use runtime::NodeSpec;
 use shard_messages::Message;
 
 /// [`runtime::run`] for a node's machines.
@@ -14,6 +14,6 @@ use shard_messages::Message;
 /// # Errors
 /// As [`runtime::run`].
 #[inline(never)]
-pub fn run(spec: NodeSpec<Message>) -> Result<(), RunError> {
+pub fn run(spec: NodeSpec<Message>) -> Result<(), String> {
     runtime::run(spec)
 }

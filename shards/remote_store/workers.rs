@@ -143,10 +143,7 @@ impl Workers {
             running: Vec::new(),
             idle: Vec::new(),
         });
-        // A thread that took a termination signal would skip the graceful shutdown.
-        let _blocked = uring::Signals::block()?;
-        let thread = std::thread::Builder::new().name("remote".to_owned());
-        thread.spawn(move || dispatch(pools, &messages))?;
+        uring::spawn_thread("remote", move || dispatch(pools, &messages))?;
         Ok(Self(sender))
     }
 }

@@ -21,7 +21,7 @@ use crate::network::Network;
 use crate::polling::{Polling, YIELD_INTERVAL};
 use crate::remote::Remote;
 use crate::settings::Settings;
-use crate::shared::{RunError, Shared};
+use crate::shared::Shared;
 use crate::spin::Spinner;
 
 /// Completions beyond this limit wait for the next turn.
@@ -675,7 +675,7 @@ fn step_written<M: Send + 'static>(hosted: &mut HostedMachine<M>, counters: &Cou
 fn fail<M>(shared: &Shared, effects: &mut Effects<M>) {
     for effect in effects.drain() {
         if let Effect::Fail { message } = effect {
-            shared.fail(RunError::Failed { message });
+            shared.fail(message);
         }
     }
 }

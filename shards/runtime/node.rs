@@ -20,7 +20,7 @@ use crate::links::{Links, build_links};
 use crate::open_files::OpenFiles;
 use crate::resolver::LOOKUP_THREADS_MAX;
 use crate::settings::Settings;
-use crate::shared::{RunError, Shared};
+use crate::shared::{Shared, backend_failure};
 
 /// How long a stopped node waits for the file operations that are still running.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,8 +87,8 @@ pub fn helper_threads(settings: &Settings, shards: usize) -> (usize, usize) {
 ///
 /// # Errors
 /// The node could not start, or a machine failed. The caller logs the error and exits with code 1.
-pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), RunError> {
-    let failed = |error: std::io::Error| RunError::Signals { cause: error.to_string() };
+pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("cannot wait for signals: {error}");
     let signals = Signals::block().map_err(failed)?;
     let node = Node::start(spec)?;
     while !node.shared.is_terminated() {
@@ -111,10 +111,11 @@ impl Node {
     ///
     /// # Errors
     /// No I/O backend is usable, or a thread cannot be started.
-    pub fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Self, RunError> {
+    pub fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Self, String> {
         // The probe warns if the limit stays low.
         let _ = uring::raise_open_files_limit();
-        let probe = uring::probe(spec.settings.backend, spec.threads.len())?;
+        let probe = uring::probe(spec.settings.backend, spec.threads.len())
+            .map_err(|error| error.to_string())?;
         for message in &probe.advice {
             tracing::warn!("{message}");
         }
@@ -162,7 +163,7 @@ impl Node {
     ///
     /// # Errors
     /// A machine failed, or a thread panicked.
-    pub fn wait(self) -> Result<(), RunError> {
+    pub fn wait(self) -> Result<(), String> {
         for thread in self.threads {
             thread.join().expect("a thread of a node catches its panics");
         }
@@ -222,7 +223,7 @@ impl Launch {
             let error = match catch_unwind(AssertUnwindSafe(|| this.thread_main(spec, links))) {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
-                Err(panic) => RunError::Panicked { thread: name, message: panic_message(&*panic) },
+                Err(panic) => format!("thread {name} panicked: {}", panic_message(&*panic)),
             };
             this.shared.fail(error);
         };
@@ -237,7 +238,7 @@ impl Launch {
         &self,
         spec: ThreadSpec<M>,
         links: Links<M>,
-    ) -> Result<(), RunError> {
+    ) -> Result<(), String> {
         let (Self { settings, shared, disks, .. }, cpu) = (self, spec.core);
         let body = async |ring: Ring<_>| {
             let affinity = cpu.and_then(|cpu| {
@@ -255,12 +256,13 @@ impl Launch {
             let (shared, disks) = (Arc::clone(shared), Arc::clone(disks));
             Core::new(machines, ring, links, settings, shared, disks).run(affinity).await
         };
-        self.backend.run(cpu, body).map_err(|cause| RunError::Ring { cause })
+        self.backend.run(cpu, body).map_err(backend_failure)
     }
 }
 
-fn unstartable(thread: &str) -> impl FnOnce(std::io::Error) -> RunError {
-    move |error| RunError::Thread { thread: thread.to_owned(), cause: error.to_string() }
+fn unstartable(thread: &str) -> impl FnOnce(std::io::Error) -> String {
+    const ADVICE: &str = "raise the task limit with `ulimit -u` or TasksMax";
+    move |error| format!("cannot start thread {thread}: {error}; {ADVICE}")
 }
 
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {

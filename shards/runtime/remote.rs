@@ -1,7 +1,6 @@
 //! Passes a core's remote effects to the object store's threads, and collects the results.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 
 use io_api::{
     DiskAccount, DiskBudget, Event, Part, RemoteEffect, RemoteError, RemoteErrorKind, RemoteEvent,
@@ -12,12 +11,11 @@ use uring::EventFd;
 use crate::clock::Clock;
 use crate::context::{Events, MachineId};
 use crate::files::Files;
+use crate::mailbox::Mailbox;
 
 pub(crate) struct Remote {
     storage: Option<Arc<dyn RemoteStorage>>,
-    eventfd: Arc<EventFd>,
-    sender: Sender<(MachineId, Box<RemoteEvent>)>,
-    completed: Receiver<(MachineId, Box<RemoteEvent>)>,
+    completed: Mailbox<(MachineId, Box<RemoteEvent>)>,
     in_flight: usize,
     /// By log directory.
     budgets: Vec<DiskBudget>,
@@ -25,8 +23,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn new(storage: Option<Arc<dyn RemoteStorage>>, eventfd: Arc<EventFd>) -> Self {
-        let (sender, completed) = channel();
-        Self { storage, eventfd, sender, completed, in_flight: 0, budgets: Vec::new() }
+        Self { storage, completed: Mailbox::new(eventfd), in_flight: 0, budgets: Vec::new() }
     }
 
     /// Starts an operation. The eventfd is notified when it has completed.
@@ -39,12 +36,8 @@ impl Remote {
         clock: Clock,
     ) {
         let RemoteEffect { token, segment, operation } = effect;
-        let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
-        let done = move |result| {
-            // The core may have stopped.
-            let _ = sender.send((owner, Box::new(RemoteEvent { token, result })));
-            eventfd.notify();
-        };
+        let deliver = self.completed.delivery();
+        let done = move |result| deliver((owner, Box::new(RemoteEvent { token, result })));
         let account = self.account(&operation, files).unwrap_or_default();
         let pace = move |bytes| account.charge(clock.mono(), bytes);
         self.in_flight += 1;

@@ -3,13 +3,13 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 
 use base::{HostPort, Locked, SortedMap};
 use io_api::Token;
 use uring::{EventFd, JobQueue};
 
 use crate::context::MachineId;
+use crate::mailbox::Mailbox;
 use crate::transport::Transport;
 
 /// The limit of names that a node looks up at once.
@@ -62,9 +62,7 @@ impl Lookups {
 /// One core's pending lookups.
 pub(crate) struct Resolver {
     lookups: Arc<Lookups>,
-    eventfd: Arc<EventFd>,
-    sender: Sender<(u64, LookupResult)>,
-    results: Receiver<(u64, LookupResult)>,
+    results: Mailbox<(u64, LookupResult)>,
     /// The lookups in flight, with their ids.
     pending: Vec<(u64, Lookup)>,
     next_id: u64,
@@ -72,8 +70,7 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     pub(crate) fn new(lookups: Arc<Lookups>, eventfd: Arc<EventFd>) -> Self {
-        let (sender, results) = channel();
-        Self { lookups, eventfd, sender, results, pending: Vec::new(), next_id: 0 }
+        Self { lookups, results: Mailbox::new(eventfd), pending: Vec::new(), next_id: 0 }
     }
 
     /// Starts a lookup. The eventfd is notified when [`Resolver::next`] has its result.
@@ -83,16 +80,14 @@ impl Resolver {
         let (host, port) = (Arc::clone(&lookup.to.host), lookup.to.port);
         let has_room = self.pending.len() < LOOKUPS_MAX;
         self.pending.push((id, lookup));
-        let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
+        let deliver = self.results.delivery();
         let waiter = move |result: &LookupResult| {
             let mut result = match result {
                 Ok(addresses) => Ok(addresses.clone()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             };
             result.iter_mut().flatten().for_each(|address| address.set_port(port));
-            // The core may have stopped.
-            let _ = sender.send((id, result));
-            eventfd.notify();
+            deliver((id, result));
         };
         if has_room {
             self.lookups.look_up(host, Box::new(waiter));

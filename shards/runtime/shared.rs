@@ -17,57 +17,13 @@ use crate::resolver::{LOOKUP_THREADS_MAX, Lookups};
 const LOOKUP_QUEUE: usize = 0;
 const COMPUTE_QUEUE: usize = 1;
 
-/// Why a node failed to start, or stopped abnormally.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RunError {
-    /// No I/O backend is usable.
-    #[error("{0}")]
-    BackendUnavailable(#[from] uring::BackendUnavailable),
-    /// A machine emitted [`io_api::Effect::Fail`].
-    #[error("{message}")]
-    Failed {
-        /// The machine's error message.
-        message: String,
-    },
-    /// A thread of the node panicked: a bug.
-    #[error("thread {thread} panicked: {message}")]
-    Panicked {
-        /// The thread's name.
-        thread: String,
-        /// The panic message.
-        message: String,
-    },
-    /// A thread could not be started.
-    #[error(
-        "cannot start thread {thread}: {cause}; raise the task limit with `ulimit -u` or TasksMax"
-    )]
-    Thread {
-        /// The thread's name.
-        thread: String,
-        /// The operating system's error message.
-        cause: String,
-    },
-    /// A thread's ring could not be created, or has failed.
-    #[error("the I/O backend failed: {cause}")]
-    Ring {
-        /// The operating system's error message.
-        cause: String,
-    },
-    /// The signalfd could not be created or read.
-    #[error("cannot wait for signals: {cause}")]
-    Signals {
-        /// The operating system's error message.
-        cause: String,
-    },
-}
-
 /// The flags, counters and wake-up handles that a node's threads share.
 pub(crate) struct Shared {
     threads: Vec<SharedThread>,
     stopping: AtomicBool,
     /// Machines that have not stopped.
     running: AtomicUsize,
-    failure: OnceLock<RunError>,
+    failure: OnceLock<String>,
     /// Notified when all machines have stopped, or the node has failed.
     termination: EventFd,
     clock: Clock,
@@ -104,9 +60,8 @@ impl Shared {
         open_files: OpenFiles,
         helpers: &ThreadPool,
         receive_memory: SharedMemory,
-    ) -> Result<Self, RunError> {
-        let eventfd =
-            || EventFd::new().map_err(|error| RunError::Ring { cause: error.to_string() });
+    ) -> Result<Self, String> {
+        let eventfd = || EventFd::new().map_err(backend_failure);
         let threads = names
             .into_iter()
             .map(|name| {
@@ -118,7 +73,7 @@ impl Shared {
                     counters: Arc::default(),
                 })
             })
-            .collect::<Result<_, RunError>>()?;
+            .collect::<Result<_, String>>()?;
         Ok(Self {
             threads,
             stopping: AtomicBool::new(false),
@@ -151,7 +106,7 @@ impl Shared {
     }
 
     #[inline]
-    pub(crate) fn failure(&self) -> Option<&RunError> {
+    pub(crate) fn failure(&self) -> Option<&String> {
         self.failure.get()
     }
 
@@ -216,7 +171,7 @@ impl Shared {
     }
 
     /// Terminates the node. Only the first failure is returned, since later ones follow from it.
-    pub(crate) fn fail(&self, error: RunError) {
+    pub(crate) fn fail(&self, error: String) {
         if let Err(error) = self.failure.set(error) {
             tracing::debug!(%error, "additional error during shutdown");
         }
@@ -231,4 +186,9 @@ impl Shared {
             self.termination.notify();
         }
     }
+}
+
+/// The error of a thread whose ring could not be created, or has failed.
+pub(crate) fn backend_failure(cause: impl std::fmt::Display) -> String {
+    format!("the I/O backend failed: {cause}")
 }

@@ -21,11 +21,12 @@ const YIELD_DURATION_MAX: Duration = Duration::from_millis(5);
 const SATURATED_SAMPLES_MAX: u32 = 15;
 
 /// Tracks whether spins find work, and whether other threads need the CPU.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Spinner {
     misses: u32,
     short_sleeps: u32,
     /// The consecutive short sleeps that enable spinning again. Doubles each time it is disabled.
+    #[default(1)]
     short_sleeps_required: u32,
     is_contended: bool,
     saturated_samples: u32,
@@ -35,14 +36,7 @@ pub(crate) struct Spinner {
 
 impl Spinner {
     pub(crate) fn new(polls_cheaply: bool) -> Self {
-        Self {
-            misses: 0,
-            short_sleeps: 0,
-            short_sleeps_required: 1,
-            is_contended: false,
-            saturated_samples: 0,
-            polls_cheaply,
-        }
+        Self { polls_cheaply, ..Self::default() }
     }
 
     /// On a contended CPU, a spin delays the process whose request it waits for.

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 
 use base::{Duration, LogRateLimiter};
 use io_api::{Instant, SocketId, TlsUpdate, Token};
@@ -13,6 +12,7 @@ use uring::{EventFd, Socket};
 
 use crate::context::{ConnectionKey, MachineId};
 use crate::handshake::{Handshake, Step};
+use crate::mailbox::Mailbox;
 use crate::scratch::Scratch;
 use crate::settings::Settings;
 use crate::tls_stream::tls_error;
@@ -32,9 +32,7 @@ pub(crate) enum Outcome {
 
 pub(crate) struct TlsOffload {
     workers: Option<TlsWorkers>,
-    eventfd: Arc<EventFd>,
-    sender: Sender<(MachineId, Outcome)>,
-    outcomes: Receiver<(MachineId, Outcome)>,
+    outcomes: Mailbox<(MachineId, Outcome)>,
     outstanding: usize,
     timeout: Duration,
     deadlines: VecDeque<(Instant, MachineId, SocketId)>,
@@ -43,12 +41,9 @@ pub(crate) struct TlsOffload {
 
 impl TlsOffload {
     pub(crate) fn new(settings: &Settings, eventfd: Arc<EventFd>) -> Self {
-        let (sender, outcomes) = channel();
         Self {
             workers: settings.tls.clone(),
-            eventfd,
-            sender,
-            outcomes,
+            outcomes: Mailbox::new(eventfd),
             outstanding: 0,
             timeout: settings.handshake_timeout,
             deadlines: VecDeque::new(),
@@ -91,7 +86,7 @@ impl TlsOffload {
     pub(crate) fn submit_update(&mut self, owner: MachineId, token: Token, update: Box<TlsUpdate>) {
         let job = self.job(owner, move |registry| {
             let registry = registry.ok_or_else(|| "too many pending TLS updates".to_owned());
-            let apply = |it: &Registry| it.update(&update).map_err(|error| error.to_string());
+            let apply = |it: &Registry| it.update(&update);
             Outcome::Update(token, registry.and_then(apply))
         });
         match &self.workers {
@@ -154,12 +149,8 @@ impl TlsOffload {
         work: impl FnOnce(Option<&Registry>) -> Outcome + Send + 'static,
     ) -> Job {
         self.outstanding += 1;
-        let (sender, eventfd) = (self.sender.clone(), Arc::clone(&self.eventfd));
-        Box::new(move |registry| {
-            // The core may have stopped.
-            let _ = sender.send((owner, work(registry)));
-            eventfd.notify();
-        })
+        let deliver = self.outcomes.delivery();
+        Box::new(move |registry| deliver((owner, work(registry))))
     }
 }
 
@@ -167,6 +158,7 @@ impl TlsOffload {
 #[allow(clippy::disallowed_methods)] // The test performs real I/O.
 mod tests {
     use std::net::{TcpListener, TcpStream};
+    use std::sync::mpsc::channel;
 
     use rustix::event::{PollFd, PollFlags, poll};
 

@@ -7,7 +7,6 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
-use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use tls::Registry;
@@ -47,8 +46,6 @@ impl TlsWorkers {
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(registry: impl Into<Arc<Registry>>, count: usize) -> io::Result<Self> {
-        // A thread that does not block SIGTERM would let it end the process at once.
-        let _blocked = uring::Signals::block()?;
         let (registry, queued_steps) = (registry.into(), Arc::<AtomicUsize>::default());
         let (steps, arrivals) = channel();
         let queue =
@@ -56,14 +53,14 @@ impl TlsWorkers {
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..count {
             let (registry, queue) = (Arc::clone(&registry), Arc::clone(&queue));
-            Builder::new().name("tls-handshake".to_owned()).spawn(move || {
+            uring::spawn_thread("tls-handshake", move || {
                 let next = || queue.lock().ok()?.next();
                 std::iter::from_fn(next).for_each(|job| job(Some(&registry)));
             })?;
         }
         let (updates, pending) = sync_channel::<Job>(UPDATES_MAX);
         let load = move || load_stores(&registry, &pending);
-        Builder::new().name("tls-stores".to_owned()).spawn(load)?;
+        uring::spawn_thread("tls-stores", load)?;
         Ok(Self { steps, queued_steps, updates })
     }
 

@@ -38,7 +38,7 @@ pub use probe::{
     BackendUnavailable, Probe, open_files_limit, probe, raise_open_files_limit, reserve_descriptors,
 };
 pub use ring::{Backend, Ring, RingHandle, Wait};
-pub use signal::{Signals, WakeReason, ignore_hangups};
+pub use signal::{Signals, WakeReason, ignore_hangups, spawn_thread};
 pub use socket::{Listener, Socket, SocketBuffers};
 pub use time::{monotonic_nanos, thread_cpu_nanos, wall_nanos};
 pub use unlinked::UnlinkedFile;

@@ -9,7 +9,6 @@
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::fmt;
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -45,6 +44,8 @@ pub struct JobQueue {
     index: usize,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Pool {{ name: {:?}, .. }}", options.name)]
 struct Pool {
     options: Options,
     /// The CPUs of the creating thread. Later threads would inherit those of a pinned core.
@@ -296,12 +297,6 @@ impl Pool {
         // The caller may not take the job that this has made runnable.
         self.has_work.notify_one();
         true
-    }
-}
-
-impl fmt::Debug for Pool {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Pool").field("name", &self.options.name).finish_non_exhaustive()
     }
 }
 

@@ -78,6 +78,17 @@ impl Signals {
     }
 }
 
+/// Starts a detached thread that blocks the termination signals. A thread that took one would kill
+/// the process without a graceful shutdown.
+///
+/// # Errors
+/// The open file limit or the task limit is reached.
+pub fn spawn_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    // The thread inherits the mask.
+    let _blocked = Signals::block()?;
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
 /// Lets the process continue when its terminal hangs up. Must precede [`Signals::block`].
 pub fn ignore_hangups() {
     // SAFETY: no handler is installed. The call fails only for an invalid signal.

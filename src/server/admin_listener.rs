@@ -148,16 +148,13 @@ struct Observer {
 
 impl Observer {
     fn keep_history(self: Arc<Self>) -> std::io::Result<()> {
-        // The thread inherits the mask. If it took SIGTERM, it would skip the graceful shutdown.
-        let _blocked = uring::Signals::block()?;
-        std::thread::Builder::new().name("admin-history".to_owned()).spawn(move || {
+        uring::spawn_thread("admin-history", move || {
             loop {
                 std::thread::sleep(SAMPLE_INTERVAL);
                 let mut history = self.history();
                 history.record(self.sample());
             }
-        })?;
-        Ok(())
+        })
     }
 
     fn history(&self) -> MutexGuard<'_, History> {

@@ -28,13 +28,11 @@ impl RecorderFile {
     pub(crate) fn start(plan: &NodePlan) -> Result<Self, String> {
         let ((running, stopped), (saver, saving)) = (channel(), channel());
         let plan = plan.clone();
-        let thread = std::thread::Builder::new().name("recorder".into());
         let work = move || {
             run(&plan, &stopped);
             drop(saver);
         };
-        // The thread inherits the mask. Otherwise SIGTERM would reach it, and kill the process.
-        let started = uring::Signals::block().and_then(|_blocked| thread.spawn(work));
+        let started = uring::spawn_thread("recorder", work);
         started.map_err(|error| format!("cannot start the flight recorder's thread: {error}"))?;
         Ok(Self { running, saving })
     }

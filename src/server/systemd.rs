@@ -17,17 +17,14 @@ pub(crate) fn is_waiting() -> bool {
 /// The deadline is the unit's `TimeoutStartSec`.
 #[allow(clippy::disallowed_methods, reason = "the thread runs no machine")]
 pub(crate) fn notify_when_ready(monitor: Monitor, is_broker: bool) -> std::io::Result<()> {
-    // The thread inherits the mask. If it took SIGTERM, there would be no graceful shutdown.
-    let _blocked = uring::Signals::block()?;
-    std::thread::Builder::new().name("systemd".to_owned()).spawn(move || {
+    uring::spawn_thread("systemd", move || {
         while !is_ready(&monitor, is_broker) {
             std::thread::sleep(POLL_INTERVAL);
         }
         if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
             tracing::warn!(%error, "cannot notify systemd");
         }
-    })?;
-    Ok(())
+    })
 }
 
 fn is_ready(monitor: &Monitor, is_broker: bool) -> bool {

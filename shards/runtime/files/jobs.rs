@@ -82,7 +82,6 @@ impl Open {
 
 /// The first job of an effect on a path, the queue for it, and that path.
 pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
-    let done = move |token, result| JobResult::Outcome(token, FileOutcome::Done(result));
     let (path, job): (PathBuf, Job) = match effect {
         FileEffect::Rename { token, from, to, files } => {
             let path = from.clone();
@@ -98,42 +97,39 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
             (path.clone(), remove(token, path, files, |_| false))
         }
         FileEffect::MakeDirectory { token, path } => {
-            let first = path.clone();
-            let job = move |shared: &Shared| {
-                let result = despite_shortages(shared, || uring::make_directory(&path));
-                done(token, result.map_err(failed("make directory", &path)))
-            };
-            (first, Box::new(job))
+            path_job(token, path, "make directory", uring::make_directory, FileOutcome::Done)
         }
         FileEffect::SetModified { token, path, modified_ms } => {
-            let first = path.clone();
-            let job = move |shared: &Shared| {
-                let result = despite_shortages(shared, || uring::set_modified(&path, modified_ms));
-                done(token, result.map_err(failed("set the modification time of", &path)))
-            };
-            (first, Box::new(job))
+            let set = move |path: &Path| uring::set_modified(path, modified_ms);
+            path_job(token, path, "set the modification time of", set, FileOutcome::Done)
         }
         FileEffect::List { token, directory } => {
-            let path = directory.clone();
-            let job = move |shared: &Shared| {
-                let result = despite_shortages(shared, || uring::list(&directory));
-                let result = result.map_err(failed("list", &directory));
-                JobResult::Outcome(token, FileOutcome::Listed(result))
-            };
-            (path, Box::new(job))
+            path_job(token, directory, "list", uring::list, FileOutcome::Listed)
         }
         FileEffect::Space { token, path } => {
-            let first = path.clone();
-            let job = move |shared: &Shared| {
-                let result = despite_shortages(shared, || uring::space(&path));
-                let result = result.map_err(failed("get the disk usage of", &path));
-                JobResult::Outcome(token, FileOutcome::Space(result))
-            };
-            return (first, QueueKind::Reads, Box::new(job));
+            let action = "get the disk usage of";
+            let (path, job) = path_job(token, path, action, uring::space, FileOutcome::Space);
+            return (path, QueueKind::Reads, job);
         }
         other => unreachable!("{other:?} is not a path operation"),
     };
     (path, QueueKind::Paths, job)
+}
+
+/// A job that makes one call on a path, and that path. `action` describes the call in an error.
+fn path_job<T: 'static>(
+    token: Token,
+    path: PathBuf,
+    action: &'static str,
+    call: impl Fn(&Path) -> io::Result<T> + Send + 'static,
+    outcome: fn(IoResult<T>) -> FileOutcome,
+) -> (PathBuf, Job) {
+    let first = path.clone();
+    let job = move |shared: &Shared| {
+        let result = despite_shortages(shared, || call(&path));
+        JobResult::Outcome(token, outcome(result.map_err(failed(action, &path))))
+    };
+    (first, Box::new(job))
 }
 
 /// The first job of a removal. It leaves the file alone if `defer` takes it over.

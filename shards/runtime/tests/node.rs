@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fixture::{TIMEOUT, listener, machine, next, start, stop};
 use io_api::{Effect, Effects, Event, Instant, ShardId};
-use runtime::{Backend, MachineFactory, Node, NodeSpec, RunError, Settings, ThreadSpec, cores};
+use runtime::{Backend, MachineFactory, Node, NodeSpec, Settings, ThreadSpec, cores};
 
 /// Both machines on one thread, and each on its own.
 fn placements(
@@ -141,12 +141,9 @@ fn a_backlog_that_overflows_ends_the_node() {
     for threads in placements(make).filter(|threads| threads.len() > 1) {
         let node =
             start(threads, Settings { lane_slots: 4, lane_backlog_max: 4, ..Settings::default() });
-        match node.wait() {
-            Err(RunError::Panicked { message, .. }) => {
-                assert_eq!(message, "the Request lane from shard 0 to shard 1 overflows");
-            }
-            other => panic!("ended with {other:?}"),
-        }
+        let overflow = "the Request lane from shard 0 to shard 1 overflows";
+        let error = node.wait().expect_err("a panic");
+        assert_eq!(error.split_once(" panicked: ").map(|it| it.1), Some(overflow), "{error}");
     }
 }
 
@@ -323,7 +320,7 @@ fn fail_effect_stops_the_node_with_its_message() {
     };
     for threads in placements(make) {
         let error = start(threads, Settings::default()).wait().expect_err("a failure");
-        assert_eq!(error, RunError::Failed { message: "The disk is broken.".to_owned() });
+        assert_eq!(error, "The disk is broken.");
     }
 }
 
@@ -336,12 +333,8 @@ fn panic_stops_the_node_and_is_reported() {
         [panicking, machine(|_, _, _| {})]
     };
     for threads in placements(make) {
-        match start(threads, Settings::default()).wait() {
-            Err(RunError::Panicked { thread, message }) => {
-                assert_eq!((&thread[..], &message[..]), ("test-0", "a bug"));
-            }
-            other => panic!("ended with {other:?}"),
-        }
+        let error = start(threads, Settings::default()).wait().expect_err("a panic");
+        assert_eq!(error, "thread test-0 panicked: a bug");
     }
 }
 

@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use fixture::machine;
 use io_api::{Effect, Effects, Event, ShardId};
-use runtime::{Backend, NodeSpec, RunError, Settings, ThreadSpec, run};
+use runtime::{Backend, NodeSpec, Settings, ThreadSpec, run};
 
 fn main() -> ExitCode {
     if let Some(role) = std::env::args().nth(1).filter(|argument| argument.starts_with("node-")) {
@@ -50,11 +50,10 @@ fn node(role: &str) -> ExitCode {
     let settings = Settings { backend: Some(fixture::backend()), ..fixture::secure::settings() };
     match run(NodeSpec { threads, settings }) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(RunError::Failed { message }) => {
+        Err(message) => {
             println!("{message}");
             ExitCode::FAILURE
         }
-        Err(other) => panic!("{other}"),
     }
 }
 

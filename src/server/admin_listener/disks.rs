@@ -15,9 +15,7 @@ impl Disks {
     pub(super) fn watch(paths: Vec<PathBuf>) -> std::io::Result<Self> {
         let latest = Arc::new(Mutex::new(Vec::<Disk>::new()));
         let shared = Arc::clone(&latest);
-        // The thread inherits the mask. If it took SIGTERM, it would skip the graceful shutdown.
-        let _blocked = uring::Signals::block()?;
-        std::thread::Builder::new().name("admin-disks".to_owned()).spawn(move || {
+        uring::spawn_thread("admin-disks", move || {
             loop {
                 let disks = measure(&paths);
                 *shared.lock().expect("no holder panics") = disks;
