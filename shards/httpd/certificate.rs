@@ -25,7 +25,7 @@ impl ReloadingTls {
         // No node or Kafka client depends on the names in this certificate.
         let allowed = ["ssl.allow.dn.changes", "ssl.allow.san.changes"];
         properties.extend(allowed.map(|key| (key.to_owned(), "true".to_owned())));
-        registry.add_server(LISTENER, properties).map_err(|error| error.to_string())?;
+        registry.add_server(LISTENER, properties)?;
         Ok(Self(registry))
     }
 

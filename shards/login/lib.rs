@@ -6,7 +6,6 @@
 //! requests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this crate does the I/O")]
 
-mod error;
 mod jaas_file;
 #[cfg(feature = "gssapi")]
 mod kerberos;
@@ -23,7 +22,6 @@ use config::{BrokerConfig, Pairs, SecurityProtocol};
 use sasl::{BuildListener, ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
 use tls::SystemProperties;
 
-pub use crate::error::{LoginError, LoginErrorKind};
 pub use crate::mechanisms::{check_class, check_mechanism};
 use crate::settings::Settings;
 
@@ -32,18 +30,18 @@ const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 /// The SASL setup of a node. The error names the setting that cannot be honoured.
 ///
 /// With GSSAPI this re-executes the process, so call it before anything that must not repeat.
-pub fn node(config: &BrokerConfig) -> Result<NodeSasl, LoginError> {
+pub fn node(config: &BrokerConfig) -> Result<NodeSasl, String> {
     match SystemProperties::from_environment() {
         Ok(java) => node_with(config, &java),
         // The options cannot affect a node without security, which must keep starting.
         Err(_) if !config::is_secured(config) => node_with(config, &SystemProperties::default()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 
 /// The mechanism of Kafka client properties; `None` unless `security.protocol` uses SASL. The
 /// remark on [`node`] applies.
-pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, LoginError> {
+pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, String> {
     let protocol = properties.get("security.protocol");
     if !protocol.is_some_and(|it| uses_sasl(it)) {
         return Ok(None);
@@ -54,7 +52,7 @@ pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, Lo
     mechanisms::client(&settings.for_mechanism(mechanism)).map(Some)
 }
 
-fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, LoginError> {
+fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, String> {
     if !config::tls_listeners(config).is_empty() {
         java.reject_revocation_checks()?;
     }
@@ -64,14 +62,14 @@ fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl,
     for name in config.listeners.iter().filter(|it| it.protocol.uses_sasl()).map(|it| &it.name) {
         let is_quorum = *name == config.controller_listener.0;
         let built = listener(&settings.for_listener(name), is_quorum);
-        let built = built.map_err(|error| error.context(&format!("listener {name}")))?;
+        let built = built.map_err(|error| format!("listener {name}: {error}"))?;
         sasl.listeners.insert(name.clone(), built);
     }
     let outbound = |(name, protocol): &(String, SecurityProtocol), key: &str| {
         let mechanism = settings.get(key).unwrap_or_default();
         let settings = settings.for_listener(name).for_mechanism(mechanism);
         let client = protocol.uses_sasl().then(|| mechanisms::client(&settings)).transpose();
-        client.map_err(|error| error.context(&format!("{key}={mechanism} on listener {name}")))
+        client.map_err(|error| format!("{key}={mechanism} on listener {name}: {error}"))
     };
     sasl.controller = outbound(&config.controller_listener, CONTROLLER_MECHANISM)?;
     if config.roles.broker {
@@ -115,21 +113,21 @@ impl BuildListener for DynamicListeners {
         let mut mechanisms = settings.list("sasl.enabled.mechanisms");
         match mechanisms.find(|it| *it != "PLAIN" && ScramMechanism::of_name(it).is_none()) {
             Some(other) => Err(format!("{other:?} must be configured in the properties file")),
-            None => listener(&settings, false).map_err(|error| error.message),
+            None => listener(&settings, false),
         }
     }
 }
 
-fn listener(settings: &Settings<'_>, is_quorum: bool) -> Result<Arc<ListenerSasl>, LoginError> {
+fn listener(settings: &Settings<'_>, is_quorum: bool) -> Result<Arc<ListenerSasl>, String> {
     let build = |name| {
         let bootstraps = is_quorum && settings.get(CONTROLLER_MECHANISM) == Some(name);
         mechanisms::server(&settings.for_mechanism(name), bootstraps)
-            .map_err(|error| error.context(&format!("{name} in sasl.enabled.mechanisms")))
+            .map_err(|error| format!("{name} in sasl.enabled.mechanisms: {error}"))
     };
     let mechanisms = settings.list("sasl.enabled.mechanisms").map(build);
     let mechanisms: Vec<_> = mechanisms.collect::<Result<_, _>>()?;
     if mechanisms.is_empty() {
-        return Err("sasl.enabled.mechanisms is empty".to_owned().into());
+        return Err("sasl.enabled.mechanisms is empty".to_owned());
     }
     let delay_ms = settings.parse("connection.failed.authentication.delay.ms")?;
     Ok(Arc::new(ListenerSasl {

@@ -8,7 +8,6 @@ use sasl::{
     scram,
 };
 
-use crate::error::LoginError;
 use crate::oauth;
 use crate::settings::{PLAIN_MODULE, SCRAM_MODULE, Settings, known_class};
 
@@ -60,7 +59,7 @@ pub fn check_mechanism(name: &str) -> Result<(), String> {
 pub(crate) fn server(
     settings: &Settings<'_>,
     bootstraps: bool,
-) -> Result<EnabledMechanism, LoginError> {
+) -> Result<EnabledMechanism, String> {
     check_login_classes(settings)?;
     let (name, server) = match (settings.mechanism, ScramMechanism::of_name(settings.mechanism)) {
         ("PLAIN", _) => {
@@ -80,13 +79,13 @@ pub(crate) fn server(
             settings.class(SERVER_HANDLER, &[KERBEROS_HANDLER])?;
             ("GSSAPI", crate::kerberos::server(settings)?)
         }
-        (other, _) => return Err(unsupported(other).into()),
+        (other, _) => return Err(unsupported(other)),
     };
     let session_ms_max = settings.parse("connections.max.reauth.ms")?;
     Ok(EnabledMechanism { name, server, session_ms_max })
 }
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
     check_login_classes(settings)?;
     let variant = ScramMechanism::of_name(settings.mechanism);
     let options = match settings.mechanism {
@@ -95,7 +94,7 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
         "OAUTHBEARER" => return oauth::client(settings),
         #[cfg(feature = "gssapi")]
         "GSSAPI" => return crate::kerberos::client(settings),
-        other => return Err(unsupported(other).into()),
+        other => return Err(unsupported(other)),
     };
     Ok(match (options.get("username").zip(options.get("password")), variant) {
         (Some((user, password)), None) => plain::client(user, password),

@@ -32,7 +32,7 @@ fn file(text: &str) -> (NamedTempFile, String) {
 }
 
 /// A node with the SASL listener `S`.
-fn build(settings: &str, java: &str) -> Result<NodeSasl, LoginError> {
+fn build(settings: &str, java: &str) -> Result<NodeSasl, String> {
     let text = expand(&format!(
         "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:1,S://127.0.0.1:2
          controller.quorum.voters=9@127.0.0.1:3\ncontroller.listener.names=C
@@ -96,11 +96,10 @@ fn a_setting_that_cannot_be_honoured_is_named() {
         (OAUTH, format!("{url}=x\nsasl.oauthbearer.expected.issuer="), "expected.issuer"),
         (OAUTH, format!("{url}=x\nsasl.oauthbearer.expected.audience="), "expected.audience"),
     ] {
-        let LoginError { kind, message: error } =
-            build(&format!("{base}\n{setting}"), "").unwrap_err();
+        let error = build(&format!("{base}\n{setting}"), "").unwrap_err();
         assert!(error.contains(named) && !error.contains("s3cret"), "{error}");
-        let expected = if named == url { LoginErrorKind::Provider } else { LoginErrorKind::Config };
-        assert_eq!(kind, expected, "{error}");
+        let is_unreadable = error.contains(&format!("{url}: testdata/absent: "));
+        assert_eq!(is_unreadable, named == url, "{error}");
     }
 }
 
@@ -201,7 +200,7 @@ fn kafkas_allow_lists_apply_if_they_are_set() {
     ] {
         let result = build(&settings, &format!("-Dorg.apache.kafka.{option}={value}"));
         assert_eq!(
-            result.map(drop).map_err(|it| it.message.contains(option)).err(),
+            result.map(drop).map_err(|it| it.contains(option)).err(),
             (!is_allowed).then_some(true)
         );
     }
@@ -284,8 +283,8 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
             build(&(OAUTH.replace(';', &store) + &url), "")
         };
         assert_eq!(log_in(&fetch(&own, host).unwrap(), bearer::present(token, &[])), "ann");
-        assert!(fetch(&other, host).unwrap_err().message.contains("invalid peer certificate"));
-        assert!(fetch(&own, other_host).unwrap_err().message.contains("is not valid for the host"));
+        assert!(fetch(&other, host).unwrap_err().contains("invalid peer certificate"));
+        assert!(fetch(&own, other_host).unwrap_err().contains("is not valid for the host"));
     }
 }
 
@@ -295,7 +294,7 @@ fn revocation_checks_stop_a_node_that_uses_tls() {
         let map =
             format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT,S:{protocol}");
         let result = build(&map, "-Dcom.sun.net.ssl.checkRevocation=true");
-        assert_eq!(result.is_err_and(|it| it.message.contains("checkRevocation")), is_refused);
+        assert_eq!(result.is_err_and(|it| it.contains("checkRevocation")), is_refused);
     }
 }
 

@@ -11,8 +11,6 @@ use rustls::{ClientConfig, ServerConfig, Side};
 
 use crate::algorithms::{self, Algorithms};
 use crate::certificate::Certificate;
-use crate::error::ConfigError::{self, KeyStore, Setting, TrustStore};
-use crate::error::SessionError;
 use crate::java::SystemProperties;
 use crate::mapping::MappingRules;
 use crate::properties::{self, Properties, is};
@@ -36,15 +34,15 @@ pub struct Context {
     rules: Option<Arc<MappingRules>>,
     server: Option<Arc<ServerConfig>>,
     /// An error matters only once the listener is used for outbound connections.
-    client: Result<Arc<ClientConfig>, ConfigError>,
+    client: Result<Arc<ClientConfig>, String>,
 }
 
 /// The configuration for the `ssl.*` properties of a Kafka client.
 ///
 /// # Errors
 /// A setting is invalid, or a store cannot be loaded.
-pub fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, ConfigError> {
-    client_config_with(properties, &SystemProperties::from_environment().map_err(Setting)?)
+pub fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, String> {
+    client_config_with(properties, &SystemProperties::from_environment()?)
 }
 
 /// [`client_config`] with explicit JVM options.
@@ -54,7 +52,7 @@ pub fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, Confi
 pub fn client_config_with(
     properties: &Properties,
     java: &SystemProperties,
-) -> Result<Arc<ClientConfig>, ConfigError> {
+) -> Result<Arc<ClientConfig>, String> {
     let listener = TlsListener {
         name: Arc::default(),
         inbound: false,
@@ -69,10 +67,9 @@ pub fn client_config_with(
 ///
 /// # Errors
 /// A setting is invalid, or a store cannot be loaded.
-pub fn server_config(properties: &Properties) -> Result<Arc<ServerConfig>, ConfigError> {
+pub fn server_config(properties: &Properties) -> Result<Arc<ServerConfig>, String> {
     let listener = server_listener("", properties.clone());
-    let context =
-        Context::load(&listener, &SystemProperties::from_environment().map_err(Setting)?)?;
+    let context = Context::load(&listener, &SystemProperties::from_environment()?)?;
     Ok(context.server.expect("an inbound listener has a server side"))
 }
 
@@ -87,9 +84,10 @@ impl Context {
     ///
     /// # Errors
     /// If the listener is only used for outbound connections.
-    pub fn accept(&self) -> Result<Session, SessionError> {
-        let config = self.server.clone().ok_or(SessionError::NotInbound)?;
-        let connection = UnbufferedServerConnection::new(config)?;
+    pub fn accept(&self) -> Result<Session, String> {
+        let config = self.server.clone().ok_or("the listener has no key store loaded")?;
+        let connection =
+            UnbufferedServerConnection::new(config).map_err(|error| error.to_string())?;
         Ok(Session::server(connection, self.rules.clone()))
     }
 
@@ -97,18 +95,17 @@ impl Context {
     ///
     /// # Errors
     /// If `host` is neither a DNS name nor an IP address.
-    pub fn connect(&self, host: &str) -> Result<Session, SessionError> {
-        let name = ServerName::try_from(host)
-            .map_err(|error| SessionError::InvalidHost(host.to_owned(), error))?;
+    pub fn connect(&self, host: &str) -> Result<Session, String> {
+        let name = ServerName::try_from(host).map_err(|error| format!("{host:?}: {error}"))?;
         let connection = UnbufferedClientConnection::new(self.client.clone()?, name.to_owned());
-        Ok(Session::client(connection?))
+        Ok(Session::client(connection.map_err(|error| error.to_string())?))
     }
 
     /// The configuration of outbound connections, for a blocking client.
     ///
     /// # Errors
     /// If the listener's settings are not valid for a client.
-    pub fn client(&self) -> Result<Arc<ClientConfig>, ConfigError> {
+    pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
         self.client.clone()
     }
 
@@ -135,33 +132,30 @@ impl Context {
         self.rules.as_ref().map(|rules| rules.principal(leaf.subject())).transpose()
     }
 
-    pub(crate) fn load(
-        listener: &TlsListener,
-        java: &SystemProperties,
-    ) -> Result<Self, ConfigError> {
+    pub(crate) fn load(listener: &TlsListener, java: &SystemProperties) -> Result<Self, String> {
         let properties = &listener.properties;
-        properties::check_supported(properties).map_err(Setting)?;
+        properties::check_supported(properties)?;
         let rules = properties.get("ssl.principal.mapping.rules").map_or("DEFAULT", String::as_str);
         let rules = listener.identifies_clients.then(|| MappingRules::parse(rules));
-        let rules = rules.transpose().map_err(Setting)?;
-        let identity = stores::key_store(properties).map_err(KeyStore)?;
+        let rules = rules.transpose()?;
+        let identity = stores::key_store(properties)?;
         let verifies_peers = listener.outbound || verifies_clients(properties);
-        let mut trusted = stores::trust_store(properties).map_err(TrustStore)?;
+        let mut trusted = stores::trust_store(properties)?;
         if verifies_peers {
-            java.reject_revocation_checks().map_err(Setting)?;
+            java.reject_revocation_checks()?;
         }
         if verifies_peers && trusted.is_none() {
-            trusted = stores::java_trust_store(java).map_err(TrustStore)?;
+            trusted = stores::java_trust_store(java)?;
         }
         let trusts_system = verifies_peers && trusted.is_none();
         if trusts_system && listener.inbound && verifies_clients(properties) {
-            stores::reject_empty_trust_store(properties).map_err(TrustStore)?;
+            stores::reject_empty_trust_store(properties)?;
         }
         let trusted = trusted.or_else(|| trusts_system.then(stores::system_certificates));
-        let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java).map_err(Setting)?);
+        let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java)?);
         let server = listener.inbound.then(|| server(properties, java, identity.as_ref(), &trust));
-        let server = server.transpose().map_err(Setting)?.map(Arc::new);
-        let client = match client(properties, java, identity.as_ref(), &trust).map_err(Setting) {
+        let server = server.transpose()?.map(Arc::new);
+        let client = match client(properties, java, identity.as_ref(), &trust) {
             Err(cause) if listener.outbound => return Err(cause),
             client => client.map(Arc::new),
         };
@@ -184,7 +178,7 @@ impl Context {
     /// new stores need not trust each other: the files of the other nodes change too.
     pub(crate) fn renewed(&self) -> Result<Self, String> {
         let java = SystemProperties::from_environment()?;
-        let new = Self::load(&self.listener, &java).map_err(|error| error.to_string())?;
+        let new = Self::load(&self.listener, &java)?;
         // An expired certificate has no peers left to lock out.
         if self.leaf().is_some_and(|leaf| leaf.check_validity(UnixTime::now()).is_ok()) {
             new.check_keeps_names(self)?;

@@ -2,8 +2,6 @@
 //! values other than paths, because some are passwords.
 #![allow(clippy::disallowed_methods, reason = "this never runs on a core")]
 
-use std::fmt;
-
 use config::Pairs;
 use smart_default::SmartDefault;
 
@@ -60,7 +58,8 @@ const KNOWN: [&str; 15] = [
 ];
 
 /// The `-D` options of a node or a tool.
-#[derive(SmartDefault)]
+#[derive(SmartDefault, derive_more::Debug)]
+#[debug("{:?}", Vec::from_iter(options.keys()))]
 pub struct SystemProperties {
     options: Pairs,
     /// The file of `-Djava.security.properties`. An error matters only to a user of TLS.
@@ -177,12 +176,6 @@ impl SystemProperties {
             }
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for SystemProperties {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.options.keys()).finish()
     }
 }
 

@@ -11,7 +11,6 @@ mod algorithms;
 mod certificate;
 mod context;
 mod disabled;
-mod error;
 mod file;
 mod https;
 mod java;
@@ -34,7 +33,6 @@ mod verifier;
 mod watch;
 
 pub use context::{Context, client_config, client_config_with, server_config};
-pub use error::{ConfigError, RegistryError, SessionError};
 pub use https::{TlsConnector, TlsTransport};
 pub use java::SystemProperties;
 pub use properties::check_supported;

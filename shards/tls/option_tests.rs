@@ -4,7 +4,7 @@
 use tempfile::NamedTempFile;
 
 use crate::tests::{CA, Identity, REQUIRED, assert_fails, connect, identity, listener};
-use crate::{ConfigError, Context, SystemProperties};
+use crate::{Context, SystemProperties};
 
 fn environment(variables: &[(&str, &str)]) -> Result<SystemProperties, String> {
     let find = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.to_owned());
@@ -109,7 +109,7 @@ fn restrictions_of_algorithms_apply() {
             true => option.to_owned(),
             false => format!("-Djava.security.properties==file:{path}"),
         };
-        let java = environment(&[("KAFKA_OPTS", &option)]).map_err(ConfigError::Setting)?;
+        let java = environment(&[("KAFKA_OPTS", &option)])?;
         let server = Context::load(&listener(Some(&broker), &[&ca], &[REQUIRED]), &java)?;
         connect(&client, &server, "broker")
     };

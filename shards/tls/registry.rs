@@ -7,7 +7,6 @@ use base::SortedMap;
 use io_api::{TlsListener, TlsUpdate, TlsUpdateMode};
 
 use crate::context::{Context, server_listener};
-use crate::error::{ConfigError, RegistryError};
 use crate::java::SystemProperties;
 use crate::properties::Properties;
 use crate::stores;
@@ -40,7 +39,7 @@ impl Registry {
     ///
     /// # Errors
     /// As [`Registry::update`].
-    pub fn load(listeners: Vec<TlsListener>) -> Result<Self, RegistryError> {
+    pub fn load(listeners: Vec<TlsListener>) -> Result<Self, String> {
         let registry = Self::default();
         for_each(&listeners, |listener| {
             registry.update_one(listener, TlsUpdateMode::Restore).map(drop)
@@ -52,7 +51,7 @@ impl Registry {
     ///
     /// # Errors
     /// A setting is invalid, or a store cannot be loaded.
-    pub fn add_server(&self, name: &str, properties: Properties) -> Result<(), ConfigError> {
+    pub fn add_server(&self, name: &str, properties: Properties) -> Result<(), String> {
         self.update_one(&server_listener(name, properties), TlsUpdateMode::Restore).map(drop)
     }
 
@@ -80,7 +79,7 @@ impl Registry {
     ///
     /// # Errors
     /// The listeners that failed. They keep their context.
-    pub fn update(&self, update: &TlsUpdate) -> Result<(), RegistryError> {
+    pub fn update(&self, update: &TlsUpdate) -> Result<(), String> {
         for_each(&update.listeners, |listener| {
             if let Some(installed) = self.update_one(listener, update.mode)? {
                 log_warnings(&installed);
@@ -105,18 +104,18 @@ impl Registry {
         &self,
         listener: &TlsListener,
         mode: TlsUpdateMode,
-    ) -> Result<Option<Arc<Context>>, ConfigError> {
+    ) -> Result<Option<Arc<Context>>, String> {
         if !listener.inbound && !listener.outbound {
             self.entries().remove(&listener.name);
             return Ok(None);
         }
-        let java = SystemProperties::from_environment().map_err(ConfigError::Setting)?;
+        let java = SystemProperties::from_environment()?;
         let watch = Watch::new(stores::paths(&listener.properties, &java));
         let new = Arc::new(Context::load(listener, &java)?);
         if mode != TlsUpdateMode::Restore
             && let Some(old) = self.get(&listener.name)
         {
-            new.check_replaces(&old).map_err(ConfigError::UnsafeUpdate)?;
+            new.check_replaces(&old)?;
         }
         if mode == TlsUpdateMode::Validate {
             return Ok(None);
@@ -171,13 +170,13 @@ fn log_warnings(context: &Context) {
 /// Continues after an error, so that the message names every listener that failed.
 fn for_each(
     listeners: &[TlsListener],
-    action: impl Fn(&TlsListener) -> Result<(), ConfigError>,
-) -> Result<(), RegistryError> {
+    action: impl Fn(&TlsListener) -> Result<(), String>,
+) -> Result<(), String> {
     let mut errors = Vec::new();
     for listener in listeners {
         if let Err(cause) = action(listener) {
-            errors.push((Arc::clone(&listener.name), cause));
+            errors.push(format!("listener {}: {cause}", listener.name.escape_debug()));
         }
     }
-    if errors.is_empty() { Ok(()) } else { Err(RegistryError(errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }

@@ -9,7 +9,6 @@ use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CertificateError, Error, InvalidMessage};
 
 use crate::certificate;
-use crate::error::SessionError;
 use crate::mapping::MappingRules;
 
 /// Twice rustls's limit for a handshake message. Only tiny fragments can reach it.
@@ -82,11 +81,7 @@ impl Session {
     /// # Errors
     /// The cause, safe to log. The output then has the alert for the peer.
     #[expect(clippy::indexing_slicing, reason = "rustls consumes at most its input")]
-    pub fn receive(
-        &mut self,
-        mut wire: &mut [u8],
-        plain: &mut BytesMut,
-    ) -> Result<(), SessionError> {
+    pub fn receive(&mut self, mut wire: &mut [u8], plain: &mut BytesMut) -> Result<(), String> {
         loop {
             let (consumed, progress) = self.step(wire, plain);
             wire = &mut wire[consumed..];
@@ -103,7 +98,7 @@ impl Session {
             }
         }
         if wire.len() > INCOMPLETE_BYTES_MAX || self.output.len() > OUTPUT_BYTES_MAX {
-            return Err(SessionError::HandshakeTooLarge);
+            return Err("too much handshake data".to_owned());
         }
         self.incomplete = wire.to_vec();
         Ok(())
@@ -123,13 +118,13 @@ impl Session {
     ///
     /// # Errors
     /// If `wire` is too short, or the session can carry no more data.
-    pub fn encrypt(&mut self, plain: &[u8], wire: &mut [u8]) -> Result<usize, SessionError> {
+    pub fn encrypt(&mut self, plain: &[u8], wire: &mut [u8]) -> Result<usize, String> {
         let Self { connection, incomplete, .. } = self;
         either!(connection, it => match it.process_tls_records(incomplete).state {
             Ok(ConnectionState::WriteTraffic(mut traffic)) => {
-                traffic.encrypt(plain, wire).map_err(|it| SessionError::Encrypt(it.to_string()))
+                traffic.encrypt(plain, wire).map_err(|it| it.to_string())
             }
-            other => Err(SessionError::Encrypt(format!("the TLS session cannot send: {other:?}"))),
+            other => Err(format!("the TLS session cannot send: {other:?}")),
         })
         .inspect(|length| self.key_bytes += *length as u64)
     }
@@ -157,11 +152,11 @@ impl Session {
     ///
     /// # Errors
     /// If no mapping rule matches.
-    pub fn principal(&self) -> Result<Option<Arc<str>>, SessionError> {
+    pub fn principal(&self) -> Result<Option<Arc<str>>, String> {
         let chain = either!(&self.connection, it => it.peer_certificates());
         let (Some(rules), Some([leaf, ..])) = (&self.rules, chain) else { return Ok(None) };
         let user = certificate::subject(leaf).and_then(|subject| rules.principal(&subject));
-        Ok(Some(user.map_err(SessionError::Certificate)?.into()))
+        Ok(Some(user?.into()))
     }
 
     fn step(&mut self, wire: &mut [u8], plain: &mut BytesMut) -> (usize, Result<Progress, Error>) {
@@ -180,17 +175,15 @@ impl Session {
         })
     }
 
-    fn classify(&self, error: Error) -> SessionError {
+    fn classify(&self, error: Error) -> String {
         match error {
-            Error::InvalidCertificate(CertificateError::Other(cause)) => {
-                SessionError::Certificate(cause.to_string())
-            }
+            Error::InvalidCertificate(CertificateError::Other(cause)) => cause.to_string(),
             Error::InvalidMessage(InvalidMessage::InvalidContentType) if self.is_handshaking() => {
-                SessionError::Plaintext
+                "the peer sent plaintext; check its security.protocol".to_owned()
             }
-            Error::NoCertificatesPresented => SessionError::NoCertificate,
-            Error::AlertReceived(alert) => SessionError::Alert(alert),
-            _ => SessionError::Protocol(error),
+            Error::NoCertificatesPresented => "the peer sent no certificate".to_owned(),
+            Error::AlertReceived(alert) => format!("the peer rejected the connection: {alert:?}"),
+            _ => error.to_string(),
         }
     }
 }

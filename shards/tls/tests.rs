@@ -15,7 +15,7 @@ use crate::properties::Properties;
 use crate::session::KEY_BYTES_MAX;
 use crate::signature::{SCHEMES, SigningKey};
 use crate::trust::Trust;
-use crate::{ConfigError, Context, Registry, Session, SessionError, SystemProperties};
+use crate::{Context, Registry, Session, SystemProperties};
 
 pub(crate) type Edit = fn(&mut CertificateParams);
 const LEAF: Edit = |_| {};
@@ -66,7 +66,7 @@ pub(crate) fn listener(
     TlsListener { name: "L".into(), inbound, outbound: true, identifies_clients: true, properties }
 }
 
-fn load(listener: &TlsListener) -> Result<Context, ConfigError> {
+fn load(listener: &TlsListener) -> Result<Context, String> {
     Context::load(listener, &SystemProperties::default())
 }
 
@@ -77,7 +77,7 @@ fn verify(leaf: &[u8], issuers: &[CertificateDer<'_>], root: &Identity) -> Resul
 }
 
 /// Delivers `wire` in pieces that split every record.
-fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, SessionError> {
+fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, String> {
     let mut plain = BytesMut::new();
     for piece in wire.chunks(3) {
         to.receive(&mut [to.incomplete(), piece].concat(), &mut plain)?;
@@ -90,7 +90,7 @@ fn shake_hands(
     client: &TlsListener,
     server: &Context,
     host: &str,
-) -> Result<(Session, Session), SessionError> {
+) -> Result<(Session, Session), String> {
     let (mut client, mut server) = (load(client)?.connect(host)?, server.accept()?);
     client.receive(&mut [], &mut BytesMut::new())?;
     while client.has_output() {
@@ -100,7 +100,7 @@ fn shake_hands(
     Ok((client, server))
 }
 
-fn transmit(text: &str, from: &mut Session, to: &mut Session) -> Result<(), SessionError> {
+fn transmit(text: &str, from: &mut Session, to: &mut Session) -> Result<(), String> {
     let mut wire = [0; 100];
     let length = from.encrypt(text.as_bytes(), &mut wire)?;
     assert_eq!(deliver(&wire[..length], to)?, text);
@@ -113,7 +113,7 @@ pub(crate) fn connect(
     client: &TlsListener,
     server: &Context,
     host: &str,
-) -> Result<String, SessionError> {
+) -> Result<String, String> {
     let (mut client, mut server) = shake_hands(client, server, host)?;
     transmit("request", &mut client, &mut server)?;
     Ok(server.principal()?.as_deref().unwrap_or("ANONYMOUS").to_owned())
@@ -335,14 +335,14 @@ fn settings_that_cannot_be_honoured_are_named() {
 
 #[test]
 fn every_rejected_listener_is_reported_with_its_cause() {
-    use ConfigError::{KeyStore, Setting, TrustStore};
     let keys = ["ssl.provider", "ssl.keystore.key", "ssl.truststore.certificates"];
     let error = Registry::load(keys.map(|it| listener(None, &[], &[(it, "x")])).into());
-    let error = error.unwrap_err();
-    let [(_, Setting(a)), (_, KeyStore(b)), (_, TrustStore(c))] = &error.0[..] else {
-        panic!("{error:?}")
-    };
-    assert_eq!(error.to_string(), format!("listener L: {a}; listener L: {b}; listener L: {c}"));
+    let [a, b, c] = keys.map(|key| {
+        let cause = load(&listener(None, &[], &[(key, "x")])).unwrap_err();
+        assert!(cause.contains(key), "{cause}");
+        cause
+    });
+    assert_eq!(error.unwrap_err(), format!("listener L: {a}; listener L: {b}; listener L: {c}"));
 }
 
 // Tests configs (broker): ssl.enabled.protocols ssl.cipher.suites
@@ -397,9 +397,8 @@ fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
     }
     assert_fails(apply(node("b h", &new_ca, &[&ca, &new_ca], "")), "between nodes");
     assert_fails(apply(node("b h", &ca, &[&new_ca], "")), "between nodes");
-    let error = apply(node("c h", &ca, &[&ca], "")).unwrap_err();
-    assert!(matches!(error.0[..], [(_, ConfigError::UnsafeUpdate(_))]), "{error:?}");
-    assert!(matches!(serves(&new_ca, "h"), Err(SessionError::Certificate(_))));
+    assert_fails(apply(node("c h", &ca, &[&ca], "")), "without ssl.allow.dn.changes");
+    assert_fails(serves(&new_ca, "h"), "is not trusted");
     serves(&ca, "h").unwrap();
     apply(node("b h", &ca, &[&ca, &new_ca], "")).unwrap();
     apply(node("b h i", &new_ca, &[&ca, &new_ca], "")).unwrap();

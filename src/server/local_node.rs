@@ -17,12 +17,12 @@ pub(crate) fn of(config: &BrokerConfig) -> Result<LocalNode, String> {
     if let Some(id) = stored.as_ref().map(|it| it.node_id).filter(|id| *id != config.node_id) {
         return Err(format!("node.id is {}, but the data belongs to node {id}", config.node_id));
     }
-    let sasl = login::node(config).map_err(|it| it.to_string())?;
+    let sasl = login::node(config)?;
     let target = |bootstrap, listener, login| {
         // A bad store of another listener must not prevent the request.
         let mut listeners = config::tls_listeners(config);
         listeners.retain(|it| Some(&it.name) == config::outbound_tls(listener).as_ref());
-        let stores = tls::Registry::load(listeners).map_err(|it| it.to_string())?;
+        let stores = tls::Registry::load(listeners)?;
         let settings = client_settings(&stores, listener, login)?;
         Ok::<_, String>(Target { bootstrap, settings: settings.with_default_client_id(CLIENT_ID) })
     };
@@ -56,7 +56,7 @@ pub(crate) fn client_settings(
 ) -> Result<ClientSettings, String> {
     let tls = config::outbound_tls(listener).map(|name| {
         let context = stores.get(&name).ok_or(format!("listener {name} has no TLS settings"))?;
-        context.client().map_err(|error| error.to_string())
+        context.client()
     });
     Ok(ClientSettings::with_security(tls.transpose()?, login))
 }

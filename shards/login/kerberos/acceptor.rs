@@ -11,12 +11,11 @@ use sasl::{
 use super::credentials::{Credentials, default_realm};
 use super::worker::{Offloaded, Worker};
 use super::{Error, NO_SECURITY_LAYER, check_security_layer};
-use crate::error::LoginError;
 use crate::settings::{KERBEROS_MODULE, Settings};
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
 
-pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, LoginError> {
+pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, String> {
     let jaas = settings.options(&[KERBEROS_MODULE])?;
     let rules = KerberosRules::parse(settings.list(RULES));
     Ok(Box::new(Server {

@@ -10,8 +10,6 @@ use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet};
 use sasl::jaas::Module;
 
 use super::Error;
-use crate::error::LoginError;
-use crate::error::LoginErrorKind::{Config, Provider, System};
 use crate::settings::Settings;
 
 /// Lists the variables that earlier executions of this process have set.
@@ -29,7 +27,7 @@ impl Credentials {
         settings: &Settings<'_>,
         jaas: &Module,
         usage: CredUsage,
-    ) -> Result<Self, LoginError> {
+    ) -> Result<Self, String> {
         let principal = jaas.get("principal").filter(|it| *it != "*");
         let keytab = jaas.get("keyTab").filter(|_| jaas.is_set("useKeyTab"));
         let cache = format!("MEMORY:{}", principal.unwrap_or_default());
@@ -43,7 +41,7 @@ impl Credentials {
         let credentials = Self { principal: principal.map(str::to_owned), usage };
         credentials.acquire().map_err(|error| {
             let principal = principal.unwrap_or("any principal");
-            Provider.error(format!("no Kerberos credentials for {principal}: {error}"))
+            format!("no Kerberos credentials for {principal}: {error}")
         })?;
         Ok(credentials)
     }
@@ -67,15 +65,15 @@ fn principal_name(principal: &str) -> Result<Name, Error> {
 
 /// The binding selects keytabs only through the environment, which a process with threads cannot
 /// change safely. So the process replaces itself, and keeps its id and arguments.
-fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), LoginError> {
+fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), String> {
     let mut exported = env::var(EXPORTED).unwrap_or_default();
-    let mut command = Command::new(env::current_exe().map_err(|it| System.error(it.to_string()))?);
+    let mut command = Command::new(env::current_exe().map_err(|it| it.to_string())?);
     for (name, value) in variables.filter(|(name, value)| env::var(name).as_deref() != Ok(value)) {
         if exported.split(',').any(|it| it == name) {
-            return Err(Config.error(format!(
+            return Err(format!(
                 "{value}: all listeners must share one keyTab, and all outbound connections one \
                  keyTab and principal"
-            )));
+            ));
         }
         exported.extend([",", name]);
         command.env(name, value);
@@ -84,5 +82,5 @@ fn export<'a>(variables: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(),
         return Ok(());
     }
     let error = command.args(env::args_os().skip(1)).env(EXPORTED, exported).exec();
-    Err(System.error(format!("cannot restart with the Kerberos environment: {error}")))
+    Err(format!("cannot restart with the Kerberos environment: {error}"))
 }

@@ -11,10 +11,9 @@ use sasl::{ClientExchange, ClientMechanism, ClientStep};
 use super::credentials::Credentials;
 use super::worker::{Offloaded, Worker};
 use super::{Error, NO_SECURITY_LAYER, check_security_layer};
-use crate::error::LoginError;
 use crate::settings::{KERBEROS_MODULE, Settings};
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
     let jaas = settings.options(&[KERBEROS_MODULE])?;
     let configured = settings.require("sasl.kerberos.service.name");
     Ok(Arc::new(Client {

@@ -4,7 +4,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use super::Error;
-use crate::error::LoginError;
 
 /// Queued steps. Others stay pending and are offered again.
 const QUEUED_MAX: usize = 256;
@@ -23,7 +22,7 @@ pub(super) struct Offloaded<T> {
 }
 
 impl Worker {
-    pub(super) fn start() -> Result<Self, LoginError> {
+    pub(super) fn start() -> Result<Self, String> {
         let (sender, jobs) = sync_channel::<Box<dyn FnOnce() + Send>>(QUEUED_MAX);
         crate::threads::spawn("kerberos", || jobs.into_iter().for_each(|job| job()))?;
         Ok(Self(sender))

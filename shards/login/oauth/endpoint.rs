@@ -74,9 +74,7 @@ impl Endpoint {
         let tls = match url.split_once(':') {
             Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
             Some(("http", _)) => None,
-            Some(("https", _)) => {
-                Some(tls::client_config_with(ssl, java).map_err(|error| error.to_string())?)
-            }
+            Some(("https", _)) => Some(tls::client_config_with(ssl, java)?),
             _ => return Err("expected a file, http or https URL".to_owned()),
         };
         let Timeouts { connect, read, limits_each_read } = timeouts;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::error::{LoginError, LoginErrorKind};
 use crate::settings::Settings;
 
 /// The shortest time between reloads. Unauthenticated clients can request them.
@@ -55,14 +54,14 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         setting: &'static str,
         backoff: Backoff,
         load: impl Fn() -> Result<(T, Duration), String> + Send + 'static,
-    ) -> Result<Self, LoginError> {
+    ) -> Result<Self, String> {
         let mut delays = (0..32).map(|it| backoff.delay(it)).take_while(|it| *it <= backoff.max);
         let first = loop {
             match load() {
                 Ok(loaded) => break loaded,
                 Err(error) => match delays.next() {
                     Some(delay) => thread::sleep(delay),
-                    None => return Err(LoginErrorKind::Provider.error(error).context(setting)),
+                    None => return Err(format!("{setting}: {error}")),
                 },
             }
         };
@@ -76,7 +75,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         backoff: Backoff,
         pause: Duration,
         load: impl Fn() -> Result<(T, Duration), String> + Send + 'static,
-    ) -> Result<Self, LoginError> {
+    ) -> Result<Self, String> {
         let latest = Arc::new(Mutex::new((Arc::new(value), 0)));
         let ((requests, receiver), shared) = (sync_channel(1), Arc::clone(&latest));
         let run = move || {

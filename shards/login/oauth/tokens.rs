@@ -13,7 +13,6 @@ use super::claims::time_ms;
 use super::endpoint::{Endpoint, Request, TOKEN_URL, basic_authorization, url_encode};
 use super::refresh::{Backoff, Refreshed};
 use super::strimzi;
-use crate::error::LoginError;
 use crate::settings::{OAUTH_MODULE, Settings};
 
 pub(crate) const HANDLERS: [&str; 4] = [
@@ -46,7 +45,7 @@ impl ClientMechanism for Client {
     }
 }
 
-pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, LoginError> {
+pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>, String> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
     let handler = login_handler(settings)?;
     if handler == Some(config::strimzi::LOGIN) {
@@ -69,7 +68,7 @@ pub(crate) fn login_handler<'a>(settings: &Settings<'a>) -> Result<Option<&'a st
     settings.class("sasl.login.callback.handler.class", &HANDLERS)
 }
 
-fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, LoginError> {
+fn retrieved(settings: &Settings<'_>, jaas: &Module) -> Result<Source, String> {
     settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
     let endpoint = Endpoint::new(settings, TOKEN_URL, jaas)?;
     let is_http = matches!(endpoint, Endpoint::Http(..));

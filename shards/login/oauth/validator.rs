@@ -13,7 +13,6 @@ use super::endpoint::{Endpoint, Request};
 use super::keys::KeySet;
 use super::refresh::{Backoff, RELOAD_INTERVAL_MIN, Refreshed};
 use super::strimzi::{self, JWKS_URI, KeySource, Options, TokenRules};
-use crate::error::{LoginError, LoginErrorKind};
 use crate::settings::{OAUTH_MODULE, Settings};
 
 const HANDLER: &str = "sasl.server.callback.handler.class";
@@ -30,7 +29,7 @@ const STRIMZI_IGNORED: &str = "the oauth.* options do not affect validation, bec
     sasl.server.callback.handler.class is not Strimzi's validator";
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, LoginError> {
+pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>, String> {
     let jaas = settings.options(&[OAUTH_MODULE])?;
     settings.class("sasl.oauthbearer.jwt.validator.class", &VALIDATORS)?;
     let options = Options { settings, jaas: &jaas };
@@ -40,7 +39,7 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
         (Some(SIGNED), _) | (None, Some(_)) => Validator::kafka(settings, &jaas)?,
         (Some(STRIMZI), _) => Validator::strimzi(options)?,
         (None, None) if strimzi::is_configured(options) => {
-            Validator::strimzi(options).map_err(|error| error.context(STRIMZI_IMPLIED))?
+            Validator::strimzi(options).map_err(|error| format!("{STRIMZI_IMPLIED}: {error}"))?
         }
         _ => {
             tracing::warn!(
@@ -80,7 +79,7 @@ enum Rules {
 }
 
 impl Validator {
-    fn kafka(settings: &Settings<'_>, jaas: &Module) -> Result<Self, LoginError> {
+    fn kafka(settings: &Settings<'_>, jaas: &Module) -> Result<Self, String> {
         let rules = Rules::Kafka(ClaimRules::signed(settings)?);
         let endpoint = Endpoint::new(settings, JWKS_URL, jaas)?;
         let interval_ms = settings.parse("sasl.oauthbearer.jwks.endpoint.refresh.ms")?;
@@ -94,7 +93,7 @@ impl Validator {
         Ok(Self { rules, keys: Some(keys), awaits_reload: true, warnings: Vec::new() })
     }
 
-    fn strimzi(options: Options<'_>) -> Result<Self, LoginError> {
+    fn strimzi(options: Options<'_>) -> Result<Self, String> {
         let source = KeySource::new(options)?;
         let rules = Rules::Strimzi(TokenRules::new(options)?);
         let backoff = Backoff::for_keys(options.settings)?;
@@ -103,7 +102,7 @@ impl Validator {
         let first = match load() {
             Ok(first) => first,
             Err(error) if fails_fast => {
-                return Err(LoginErrorKind::Provider.error(error).context(JWKS_URI));
+                return Err(format!("{JWKS_URI}: {error}"));
             }
             Err(error) => {
                 let mut empty = KeySet::default();

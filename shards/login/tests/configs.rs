@@ -51,7 +51,7 @@ fn token_response() -> Option<String> {
 }
 
 /// A node that logs in to other brokers with a token from `url`.
-fn token_client(url: &str, more: &str) -> Result<NodeSasl, LoginError> {
+fn token_client(url: &str, more: &str) -> Result<NodeSasl, String> {
     let own = "inter.broker.listener.name=S\nsasl.mechanism.inter.broker.protocol=OAUTHBEARER";
     build(&format!("{OAUTH}\n{own}\n{CREDENTIALS}\n{TOKEN_URL}={url}\n{more}"), "")
 }
@@ -142,7 +142,8 @@ fn a_failing_provider_is_retried_with_a_doubling_backoff_up_to_the_maximum() {
     };
     for start in [of_tokens, of_keys] {
         let (url, requests) = provider(|| None);
-        assert_eq!(start(&url).unwrap_err().kind, LoginErrorKind::Provider);
+        let error = start(&url).unwrap_err();
+        assert!(error.contains(".endpoint.url: "), "{error}");
         let times: Vec<_> = requests.try_iter().map(|(at, _)| at).collect();
         let gaps: Vec<_> = times.windows(2).map(|it| (it[1] - it[0]).as_millis()).collect();
         assert!(matches!(gaps[..], [300..3_000, 600..3_000]), "{gaps:?}");
@@ -164,7 +165,7 @@ fn each_timeout_ends_its_own_stage_of_a_token_request() {
         let result =
             token_client(&url, &format!("{setting}=400\nsasl.login.retry.backoff.max.ms=0"));
         let elapsed_ms = started.elapsed().as_millis();
-        assert!(result.unwrap_err().message.contains("timeout"));
+        assert!(result.unwrap_err().contains("timeout"));
         assert!((400..5_000).contains(&elapsed_ms), "{setting}: {elapsed_ms}");
     }
 }

@@ -65,19 +65,19 @@ fn configured<T>(options: &str, variables: &[(&str, &str)], build: fn(&Settings<
     build(&settings)
 }
 
-fn server_at(url: &str, options: &str) -> Result<Server, LoginError> {
+fn server_at(url: &str, options: &str) -> Result<Server, String> {
     let options = format!("oauth.jwks.endpoint.uri={url:?} oauth.valid.issuer.uri=idp {options}");
     configured(&options, &[], oauth::server)
 }
 
 /// Its keys are never reloaded, so a login that waited for that would not end.
-fn server(options: &str) -> Result<Server, LoginError> {
+fn server(options: &str) -> Result<Server, String> {
     let (_file, path) = file(&key_set());
     let options = format!("oauth.jwks.refresh.min.pause.seconds=3600 {options}");
     server_at(&format!("file:{path}"), &options)
 }
 
-fn client_at(url: &str, options: &str) -> Result<Arc<dyn ClientMechanism>, LoginError> {
+fn client_at(url: &str, options: &str) -> Result<Arc<dyn ClientMechanism>, String> {
     let options = format!("oauth.token.endpoint.uri={url:?} oauth.client.id=id {options}");
     configured(&options, &[], oauth::client)
 }
@@ -176,9 +176,9 @@ fn an_option_that_cannot_be_honoured_is_named() {
         "jwks.endpoint.uri=\"file:absent\" oauth.ssl.truststore.location=a",
     ];
     for option in checks.chain(others.map(Into::into)).map(|it| format!("oauth.{it}")) {
-        let LoginError { kind, message } = server(&option).expect_err(&option);
+        let message = server(&option).expect_err(&option);
         assert!(message.contains(option.split('=').next().unwrap()), "{option}: {message}");
-        assert!(kind == LoginErrorKind::Config && !message.contains("s3cret"), "{message}");
+        assert!(!message.contains("uri: absent: ") && !message.contains("s3cret"), "{message}");
     }
 }
 
@@ -199,7 +199,7 @@ fn a_property_overrides_a_variable_which_overrides_jaas() {
         assert_eq!(verdict_at(&server, 0), format!("{first}ann"));
     }
     let error = configured(&options, &[], oauth::server).err().unwrap();
-    assert!(error.message.contains("set oauth.valid.issuer.uri"), "{error}");
+    assert!(error.contains("set oauth.valid.issuer.uri"), "{error}");
 }
 
 #[test]
@@ -210,9 +210,9 @@ fn a_listener_that_lacks_only_the_handler_accepts_no_unsigned_token() {
     assert_eq!(log_in(&node, client.start("")), "not a signed JWT");
     assert!(warnings(&node).contains("select Strimzi's validator"));
     let error = build(OAUTH, "-Doauth.introspection.endpoint.uri=a").unwrap_err();
-    assert!(error.message.contains("handler.class is not set"), "{error}");
+    assert!(error.contains("handler.class is not set"), "{error}");
     let error = build(&OAUTH.replace(';', &options.replace(".uri", ".url")), "").unwrap_err();
-    assert!(error.message.contains("endpoint.url is not an option"), "{error}");
+    assert!(error.contains("endpoint.url is not an option"), "{error}");
 }
 
 #[test]
@@ -254,7 +254,8 @@ fn keys_expire_unless_they_are_reloaded() {
 fn a_node_can_start_before_its_provider_and_follows_its_keys() {
     let (_file, path) = file("");
     let url = format!("file:{path}");
-    assert_eq!(server_at(&url, "").err().unwrap().kind, LoginErrorKind::Provider);
+    let error = server_at(&url, "").err().unwrap();
+    assert!(error.contains("oauth.jwks.endpoint.uri: not JSON"), "{error}");
     let server = server_at(&url, "oauth.fail.fast=false oauth.jwks.refresh.seconds=1").unwrap();
     assert!(server.warnings()[0].contains("logins fail until"));
     fs::write(&path, key_set()).unwrap();
@@ -269,7 +270,7 @@ fn a_silent_provider_times_out() {
     let url = format!("http://127.0.0.1:{}/", listener.local_addr().unwrap().port());
     let start = std::thread::spawn(move || server_at(&url, "oauth.read.timeout.seconds=1").err());
     eventually(|| start.is_finished().then_some(()));
-    assert!(start.join().unwrap().unwrap().message.contains("timeout"));
+    assert!(start.join().unwrap().unwrap().contains("timeout"));
 }
 
 #[test]
@@ -303,8 +304,10 @@ fn the_provider_must_be_trusted_and_have_its_host_name() {
         ("127.0.0.1", &format!("{inline} {any_host}"), false),
     ] {
         let result = server_at(&format!("https://{host}:{port}/"), &format!("{store} {options}"));
-        let expected = (!is_trusted).then_some(LoginErrorKind::Provider);
-        assert_eq!(result.err().map(|it| it.kind), expected, "{host} {options}");
+        let is_rejection =
+            |error: &String| error.contains("uri: ") && error.contains("certificate");
+        let expected = (!is_trusted).then_some(true);
+        assert_eq!(result.as_ref().err().map(is_rejection), expected, "{host} {options}");
     }
 }
 
@@ -341,7 +344,8 @@ fn each_grant_sends_its_form() {
         assert_eq!(requests.try_recv().unwrap(), expected);
     }
     for options in ["", "oauth.access.token=t oauth.sasl.extension.auth=a"] {
-        assert_eq!(client_at("file:absent", options).err().unwrap().kind, LoginErrorKind::Config);
+        let error = client_at("file:absent", options).err().unwrap();
+        assert!(error.contains("oauth.") && !error.contains("absent: "), "{error}");
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(options: &Options, endpoint: &Uri, verifies: bool) -> Result<Self, String> {
-        let tls = tls::client_config(&Default::default()).map_err(|error| error.to_string())?;
+        let tls = tls::client_config(&Default::default())?;
         let uses_environment = endpoint.scheme_str() == Some("https") && !is_loopback(endpoint);
         let (proxy, no_proxy) = match socks_proxy(options)? {
             None if uses_environment => {

@@ -11,7 +11,7 @@ const SUBJECT: &str = "security";
 /// Startup stops at its first error, so this finds the listeners that it did not reach.
 pub(super) fn check_stores(config: &BrokerConfig, first_error: &str, report: &mut Report) {
     for listener in config::tls_listeners(config) {
-        match tls::Registry::load(vec![listener]).map_err(|error| error.to_string()) {
+        match tls::Registry::load(vec![listener]) {
             Ok(registry) => warn(&registry.warnings(), report),
             Err(error) if first_error.contains(&error) => {}
             Err(error) => report.error(SUBJECT, &error),

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::http::{self, Secret};
 use super::options::{EXTENSION_PREFIX, Options};
-use crate::error::{LoginError, LoginErrorKind};
 use crate::oauth::endpoint::{Endpoint, Request, basic_authorization, url_encode};
 use crate::oauth::refresh::{Backoff, Refreshed};
 
@@ -19,7 +18,7 @@ const JWT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bea
 const DEFAULT_LIFETIME_SECONDS: f64 = 60.0;
 
 /// Blocks for the first token.
-pub(crate) fn token(options: Options<'_>) -> Result<Refreshed<String>, LoginError> {
+pub(crate) fn token(options: Options<'_>) -> Result<Refreshed<String>, String> {
     options.check()?;
     let (key, source) = match Secret::of(options, ACCESS_TOKEN)? {
         Some(token) => (ACCESS_TOKEN, Source::Given(token)),
@@ -44,7 +43,7 @@ pub(crate) fn token(options: Options<'_>) -> Result<Refreshed<String>, LoginErro
         Ok((token, Duration::from_millis((seconds * 1000.0 * factor.clamp(0.5, 1.0)) as u64)))
     };
     let backoff = Backoff::for_tokens(options.settings)?;
-    let first = load().map_err(|error| LoginErrorKind::Provider.error(error).context(key))?;
+    let first = load().map_err(|error| format!("{key}: {error}"))?;
     Refreshed::starting_from(first, key, backoff, Duration::ZERO, load)
 }
 
