@@ -1,6 +1,5 @@
 //! A bounded, lock-free single-producer, single-consumer queue.
 
-use std::fmt;
 use std::mem::MaybeUninit;
 
 use crate::sync::{Arc, AtomicUsize, CachePadded, Ordering, UnsafeCell};
@@ -22,6 +21,8 @@ unsafe impl<T: Send> Sync for Shared<T> {}
 unsafe impl<T: Send> Send for Shared<T> {}
 
 /// The producer end of a lane.
+#[derive(derive_more::Debug)]
+#[debug("LaneSender {{ tail: {tail}, .. }}")]
 pub struct LaneSender<T> {
     shared: Arc<Shared<T>>,
     slots: usize,
@@ -30,6 +31,8 @@ pub struct LaneSender<T> {
 }
 
 /// The consumer end of a lane.
+#[derive(derive_more::Debug)]
+#[debug("LaneReceiver {{ head: {head}, .. }}")]
 pub struct LaneReceiver<T> {
     shared: Arc<Shared<T>>,
     head: usize,
@@ -120,18 +123,6 @@ impl<T> Drop for Shared<T> {
             });
             head = head.wrapping_add(1);
         }
-    }
-}
-
-impl<T> fmt::Debug for LaneSender<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("LaneSender").field("tail", &self.tail).finish_non_exhaustive()
-    }
-}
-
-impl<T> fmt::Debug for LaneReceiver<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("LaneReceiver").field("head", &self.head).finish_non_exhaustive()
     }
 }
 

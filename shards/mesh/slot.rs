@@ -1,6 +1,5 @@
 //! A channel that holds only the latest value.
 
-use std::fmt;
 use std::ptr;
 
 use crate::sync::{Arc, AtomicPtr, Ordering};
@@ -18,9 +17,13 @@ unsafe impl<T: Send> Sync for Shared<T> {}
 unsafe impl<T: Send> Send for Shared<T> {}
 
 /// The producer end of a slot.
+#[derive(derive_more::Debug)]
+#[debug("SlotSender")]
 pub struct SlotSender<T>(Arc<Shared<T>>);
 
 /// The consumer end of a slot.
+#[derive(derive_more::Debug)]
+#[debug("SlotReceiver")]
 pub struct SlotReceiver<T>(Arc<Shared<T>>);
 
 /// A slot in which a later value replaces one that was not taken yet.
@@ -67,18 +70,6 @@ impl<T> Shared<T> {
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
         drop(self.swap(None));
-    }
-}
-
-impl<T> fmt::Debug for SlotSender<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("SlotSender")
-    }
-}
-
-impl<T> fmt::Debug for SlotReceiver<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("SlotReceiver")
     }
 }
 

@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 
 use config::Pairs;
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{:?}", Vec::from_iter(self.keys()))]
 pub(crate) struct Options {
     /// What precedes the keys in the user's file.
     prefix: String,
@@ -81,11 +82,5 @@ impl Options {
 
     pub(crate) fn error(&self, key: &str, text: impl fmt::Display) -> String {
         format!("{}: {text}", self.name(key))
-    }
-}
-
-impl fmt::Debug for Options {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.keys()).finish()
     }
 }
