@@ -15,9 +15,8 @@ use uring::FileLock;
 
 use self::console::AdminPorts;
 use self::manifest::Manifest;
-use crate::cli::DevOptions;
-use crate::format::{self, FormatSettings};
-use crate::{configuration, directories, output, start};
+use crate::cli::{BootstrapOptions, DevOptions};
+use crate::{configuration, directories, format, output, start};
 
 /// Single-node defaults: one replica for internal topics, and no initial rebalance delay. The nodes
 /// of a cluster override the id and the replication settings.
@@ -58,7 +57,8 @@ fn run_single(options: &DevOptions) -> Result<(), String> {
         output::print_line(&format!("Console: {url}"));
     }
     print_startup_hint(options);
-    start::start(config, opened, log_levels)
+    config::warnings(&config).into_iter().for_each(start::log_warning);
+    start::prepare(config, log_levels)?.run(opened)
 }
 
 /// Runs each node as a `corelane start` process, so that it can be paused or killed alone.
@@ -184,8 +184,7 @@ fn new_cluster_id() -> Result<String, String> {
 }
 
 fn format_node(config: &BrokerConfig, cluster_id: &str) -> Result<(), String> {
-    format::apply(config, FormatSettings { cluster_id, ..FormatSettings::default() })?;
-    Ok(())
+    format::with_options(config, cluster_id, &BootstrapOptions::default()).map(drop)
 }
 
 fn print_startup_hint(options: &DevOptions) {

@@ -24,7 +24,8 @@ pub(crate) fn run(options: &FormatOptions) -> Result<(), String> {
     Ok(())
 }
 
-/// Formats with the command line's options. Returns the lines to print.
+/// Formats the configured directories, and returns the lines to print. `meta.properties` is written
+/// last, so a directory still counts as unformatted after an I/O error.
 pub(crate) fn with_options(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -40,39 +41,6 @@ pub(crate) fn with_options(
     };
     let features = options.feature.iter().map(|feature| level(feature));
     let features: Vec<(String, i16)> = features.collect::<Result<_, _>>()?;
-    let settings = FormatSettings {
-        cluster_id,
-        controllers,
-        release_version: options.release_version.as_deref(),
-        features: &features,
-        credentials: &options.add_scram,
-        ignore_formatted: options.ignore_formatted,
-    };
-    apply(config, settings)
-}
-
-/// `corelane random-uuid`.
-pub(crate) fn random_uuid() -> Result<(), String> {
-    output::print_line(&Uuid::random(&mut Random::new(start::seed()?)).to_string());
-    Ok(())
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct FormatSettings<'a> {
-    pub(crate) cluster_id: &'a str,
-    pub(crate) controllers: Controllers,
-    pub(crate) release_version: Option<&'a str>,
-    pub(crate) features: &'a [(String, i16)],
-    pub(crate) credentials: &'a [String],
-    pub(crate) ignore_formatted: bool,
-}
-
-/// Formats the configured directories, and returns the lines to print. `meta.properties` is written
-/// last, so a directory still counts as unformatted after an I/O error.
-pub(crate) fn apply(
-    config: &BrokerConfig,
-    settings: FormatSettings<'_>,
-) -> Result<Vec<String>, String> {
     let mut formatted = Vec::new();
     for path in format::directories(config) {
         if let Some(found) = directories::read_if_formatted(&path)? {
@@ -83,12 +51,12 @@ pub(crate) fn apply(
     let date = java_date(now_ms);
     let request = FormatRequest {
         config,
-        cluster_id: settings.cluster_id,
-        controllers: settings.controllers,
-        release_version: settings.release_version,
-        features: settings.features,
-        credentials: settings.credentials,
-        ignore_formatted: settings.ignore_formatted,
+        cluster_id,
+        controllers,
+        release_version: options.release_version.as_deref(),
+        features: &features,
+        credentials: &options.add_scram,
+        ignore_formatted: options.ignore_formatted,
         formatted: &formatted,
         now_ms,
         date: &date,
@@ -100,6 +68,12 @@ pub(crate) fn apply(
         write(file).map_err(|error| format!("cannot write {shown}: {error}"))?;
     }
     Ok(plan.messages)
+}
+
+/// `corelane random-uuid`.
+pub(crate) fn random_uuid() -> Result<(), String> {
+    output::print_line(&Uuid::random(&mut Random::new(start::seed()?)).to_string());
+    Ok(())
 }
 
 fn level(feature: &str) -> Result<(String, i16), String> {
@@ -142,19 +116,8 @@ fn make_directory(path: &Path) -> std::io::Result<()> {
 
 /// Formats a time like Java's `Date` in UTC: `Mon Nov 30 23:56:08 UTC 2026`.
 fn java_date(ms: i64) -> String {
-    let date = time::OffsetDateTime::from_unix_timestamp(ms.div_euclid(1_000));
-    let date = date.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
-    let (weekday, month) = (date.weekday().to_string(), date.month().to_string());
-    format!(
-        "{} {} {:02} {:02}:{:02}:{:02} UTC {}",
-        &weekday[..3],
-        &month[..3],
-        date.day(),
-        date.hour(),
-        date.minute(),
-        date.second(),
-        date.year()
-    )
+    let time = jiff::Timestamp::from_millisecond(ms).unwrap_or_default();
+    time.strftime("%a %b %d %H:%M:%S UTC %Y").to_string()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, ErrorKind, IsTerminal, Read, Write};
 
 use metadata::tree::{Directory, Software};
 
-use self::commands::{Shell, UsageError};
+use self::commands::Shell;
 use self::files::Loaded;
 use crate::cli::ShellOptions;
 use crate::{build_info, output};
@@ -37,7 +37,7 @@ pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
     }
     match shell.run_one(&options.command, &mut out) {
         Ok(Ok(())) => ignore_broken_pipe(out.flush()),
-        Ok(Err(UsageError(message))) => Err(message),
+        Ok(Err(message)) => Err(message),
         Err(error) => ignore_broken_pipe(Err(error)),
     }
 }

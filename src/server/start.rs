@@ -27,16 +27,6 @@ pub(crate) fn run(options: &StartOptions) -> Result<(), String> {
     prepare(config, log_levels)?.run(directories)
 }
 
-/// Runs a node on locked directories until shutdown.
-pub(crate) fn start(
-    config: BrokerConfig,
-    directories: Directories,
-    log_levels: LogLevels,
-) -> Result<(), String> {
-    config::warnings(&config).into_iter().for_each(log_warning);
-    prepare(config, log_levels)?.run(directories)
-}
-
 pub(crate) fn log_warning(message: String) {
     tracing::warn!("{message}");
 }
@@ -55,10 +45,10 @@ pub(crate) struct Prepared {
 /// Runs every validation of a start that needs neither the data directories nor a socket. It
 /// changes nothing outside the process, so `check` uses it too.
 pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Prepared, String> {
-    let sasl = login::node(&config).map_err(|it| it.to_string())?;
+    let sasl = login::node(&config)?;
     let layout = layout(&runtime::cores(), &config.simple, config.roles.broker)?;
     layout.apply()?;
-    let tls = tls::Registry::load(config::tls_listeners(&config)).map_err(|it| it.to_string())?;
+    let tls = tls::Registry::load(config::tls_listeners(&config))?;
     let listeners = listeners(&config)?;
     admin_address(&config)?;
     let store = remote::open(&config)?;
@@ -150,7 +140,7 @@ impl Prepared {
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };
         let recorder_file = RecorderFile::start(&plan)?;
         // The directory locks must be held until the node has stopped.
-        let result = host::run(spec).map_err(|error| error.to_string());
+        let result = host::run(spec);
         recorder_file.stop();
         drop(directories);
         if result.is_ok() {

@@ -19,55 +19,6 @@ const COMMANDS: [(&str, &str); 8] = [
 const NON_INTERACTIVE_COMMANDS: usize = 4;
 const INDENT: usize = 2;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct UsageError(pub(super) String);
-
-/// A parsed command, with unresolved paths.
-#[derive(Debug, PartialEq, Eq)]
-enum Command<'a> {
-    Empty,
-    Cat(&'a [String]),
-    Find(&'a [String]),
-    Ls(&'a [String]),
-    Tree(&'a [String]),
-    Cd(Option<&'a str>),
-    Exit,
-    Help,
-    Pwd,
-}
-
-impl<'a> Command<'a> {
-    /// Accepts only the commands in `known`.
-    fn parse(words: &'a [String], known: &[(&str, &str)]) -> Result<Self, UsageError> {
-        let Some((name, paths)) = words.split_first() else { return Ok(Command::Empty) };
-        if !known.iter().any(|(known, _)| known == name) {
-            let mut names: Vec<String> =
-                known.iter().map(|(name, _)| format!("'{name}'")).collect();
-            names.sort();
-            let names = names.join(", ");
-            return Err(UsageError(format!("invalid choice: '{name}' (choose from {names})")));
-        }
-        let command = match name.as_str() {
-            "cat" | "tree" if paths.is_empty() => {
-                return Err(UsageError(format!("too few arguments: {name} needs a path")));
-            }
-            "cat" => Command::Cat(paths),
-            "tree" => Command::Tree(paths),
-            "find" => Command::Find(paths),
-            "ls" => Command::Ls(paths),
-            "cd" if paths.len() < 2 => Command::Cd(paths.first().map(String::as_str)),
-            "exit" if paths.is_empty() => Command::Exit,
-            "help" if paths.is_empty() => Command::Help,
-            "pwd" if paths.is_empty() => Command::Pwd,
-            _ => {
-                let surplus = paths.join(" ");
-                return Err(UsageError(format!("unrecognized arguments: '{surplus}'")));
-            }
-        };
-        Ok(command)
-    }
-}
-
 /// The metadata tree and the working directory.
 #[derive(Debug)]
 pub(super) struct Shell<'a> {
@@ -82,36 +33,35 @@ impl<'a> Shell<'a> {
 
     /// Runs one input line, or prints its usage error. Returns true for `exit`.
     pub(super) fn run(&mut self, words: &[String], out: &mut impl Write) -> io::Result<bool> {
-        match Command::parse(words, &COMMANDS) {
-            Ok(Command::Exit) => return Ok(true),
-            Ok(command) => self.execute(&command, out)?,
-            Err(UsageError(message)) => writeln!(out, "{message}")?,
+        if let Err(message) = check_usage(words, &COMMANDS) {
+            return writeln!(out, "{message}").map(|()| false);
         }
-        Ok(false)
+        self.execute(words, out)?;
+        Ok(words == ["exit"])
     }
 
-    /// Runs the command given as command-line arguments.
+    /// Runs the command given as command-line arguments, or returns its usage error.
     pub(super) fn run_one(
         &mut self,
         words: &[String],
         out: &mut impl Write,
-    ) -> io::Result<Result<(), UsageError>> {
-        match Command::parse(words, &COMMANDS[..NON_INTERACTIVE_COMMANDS]) {
-            Ok(command) => self.execute(&command, out).map(Ok),
-            Err(usage) => Ok(Err(usage)),
+    ) -> io::Result<Result<(), String>> {
+        match check_usage(words, &COMMANDS[..NON_INTERACTIVE_COMMANDS]) {
+            Ok(()) => self.execute(words, out).map(Ok),
+            usage => Ok(usage),
         }
     }
 
-    fn execute(&mut self, command: &Command<'_>, out: &mut impl Write) -> io::Result<()> {
-        match command {
-            Command::Empty | Command::Exit => Ok(()),
-            Command::Cat(paths) => self.cat(paths, out),
-            Command::Tree(paths) => self.tree(paths, out),
-            Command::Find(paths) => self.find(paths, out),
-            Command::Ls(paths) => self.ls(paths, out),
-            Command::Cd(path) => self.cd(path.unwrap_or("/"), out),
-            Command::Pwd => writeln!(out, "{}", self.working_directory),
-            Command::Help => {
+    fn execute(&mut self, words: &[String], out: &mut impl Write) -> io::Result<()> {
+        let Some((name, paths)) = words.split_first() else { return Ok(()) };
+        match name.as_str() {
+            "cat" => self.cat(paths, out),
+            "tree" => self.tree(paths, out),
+            "find" => self.find(paths, out),
+            "ls" => self.ls(paths, out),
+            "cd" => self.cd(paths.first().map_or("/", String::as_str), out),
+            "pwd" => writeln!(out, "{}", self.working_directory),
+            "help" => {
                 writeln!(out, "The metadata of a cluster, as a tree of directories and files.\n")?;
                 let mut commands = COMMANDS;
                 commands.sort_unstable();
@@ -120,20 +70,32 @@ impl<'a> Shell<'a> {
                 }
                 Ok(())
             }
+            _ => Ok(()),
         }
     }
 
-    fn look_up(&self, path: &str) -> Vec<Found<'a>> {
-        self.root.look_up(&self.working_directory, path)
+    /// The nodes that match a path. If there are none, it prints Kafka's message for the command.
+    fn look_up(
+        &self,
+        command: &str,
+        path: &str,
+        out: &mut impl Write,
+    ) -> io::Result<Vec<Found<'a>>> {
+        let found = self.root.look_up(&self.working_directory, path);
+        if found.is_empty() {
+            let message = match command {
+                "cat" | "tree" => "No such file or directory.",
+                "cd" => "no such directory.",
+                _ => "no such file or directory.",
+            };
+            writeln!(out, "{command}: {path}: {message}")?;
+        }
+        Ok(found)
     }
 
     fn cat(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
         for path in paths {
-            let found = self.look_up(path);
-            if found.is_empty() {
-                writeln!(out, "cat: {path}: No such file or directory.")?;
-            }
-            for found in found {
+            for found in self.look_up("cat", path, out)? {
                 match found.node {
                     Node::Directory(_) => writeln!(out, "cat: {path}: Is a directory")?,
                     Node::File(file) => writeln!(out, "{}", file.text())?,
@@ -145,11 +107,7 @@ impl<'a> Shell<'a> {
 
     fn tree(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
         for path in paths {
-            let found = self.look_up(path);
-            if found.is_empty() {
-                writeln!(out, "tree: {path}: No such file or directory.")?;
-            }
-            for found in found {
+            for found in self.look_up("tree", path, out)? {
                 print_tree(&found.node, 0, out)?;
             }
         }
@@ -158,11 +116,7 @@ impl<'a> Shell<'a> {
 
     fn find(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
         for path in paths_or_current(paths) {
-            let found = self.look_up(path);
-            if found.is_empty() {
-                writeln!(out, "find: {path}: no such file or directory.")?;
-            }
-            for found in found {
+            for found in self.look_up("find", path, out)? {
                 // Kafka prints the glob here instead of the matching path.
                 let path = if has_pattern(path) { found.path() } else { path.to_owned() };
                 print_paths(&path, Some(found.node), out)?;
@@ -174,11 +128,7 @@ impl<'a> Shell<'a> {
     fn ls(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
         let (mut files, mut directories) = (Vec::new(), Vec::new());
         for path in paths_or_current(paths) {
-            let found = self.look_up(path);
-            if found.is_empty() {
-                writeln!(out, "ls: {path}: no such file or directory.")?;
-            }
-            for found in found {
+            for found in self.look_up("ls", path, out)? {
                 match found.node {
                     Node::Directory(directory) => {
                         directories.push((found.name().to_owned(), directory.names()));
@@ -206,17 +156,30 @@ impl<'a> Shell<'a> {
     }
 
     fn cd(&mut self, path: &str, out: &mut impl Write) -> io::Result<()> {
-        let found = self.look_up(path);
-        if found.is_empty() {
-            return writeln!(out, "cd: {path}: no such directory.");
-        }
-        for found in found {
+        for found in self.look_up("cd", path, out)? {
             match found.node {
                 Node::Directory(_) => self.working_directory = found.path(),
                 Node::File(_) => writeln!(out, "cd: {path}: not a directory.")?,
             }
         }
         Ok(())
+    }
+}
+
+/// Accepts only the commands in `known`, each with the number of paths that it takes.
+fn check_usage(words: &[String], known: &[(&str, &str)]) -> Result<(), String> {
+    let Some((name, paths)) = words.split_first() else { return Ok(()) };
+    if !known.iter().any(|(known, _)| known == name) {
+        let mut names: Vec<String> = known.iter().map(|(name, _)| format!("'{name}'")).collect();
+        names.sort();
+        return Err(format!("invalid choice: '{name}' (choose from {})", names.join(", ")));
+    }
+    match (name.as_str(), paths.len()) {
+        ("cat" | "tree", 0) => Err(format!("too few arguments: {name} needs a path")),
+        ("cd", 2..) | ("exit" | "help" | "pwd", 1..) => {
+            Err(format!("unrecognized arguments: '{}'", paths.join(" ")))
+        }
+        _ => Ok(()),
     }
 }
 
