@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use base::{CompactSort, SortedMap, SortedSet};
-use client::requests::{EARLIEST, LATEST};
+use client::requests::{EARLIEST, LATEST, list_offsets_topic};
 use client::{Client, Error, ErrorKind, Result, succeeded};
 use cluster_state::{CopyStatus, LogOffsets, OpenProducer, PartitionId, Tiers};
 use protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::describe_producers_request::TopicRequest;
 use protocol::extensions::COPY_STATUS_TAG;
-use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{DescribeProducersRequest, ErrorCode, ListOffsetsRequest, Str};
 
 use crate::node::{log_dirs, refusal};
@@ -133,12 +132,7 @@ pub(crate) fn list_offsets(
     timestamp: i64,
     isolation_level: i8,
 ) -> Result<ByPartition<i64>> {
-    let partition =
-        |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-    let topics = by_topic(sorted, |name, indexes| {
-        let partitions = indexes.into_iter().map(partition).collect();
-        ListOffsetsTopic { name, partitions, ..Default::default() }
-    });
+    let topics = by_topic(sorted, |name, indexes| list_offsets_topic(name, &indexes, timestamp));
     let request =
         ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
     let mut offsets = SortedMap::new();

@@ -18,6 +18,7 @@ use balancer::records::{PlanState, PlanStatus};
 use base::{NodeId, SortedMap, SortedSet, TopicPartition};
 use client::{Error, Result};
 pub(crate) use cluster_query::{ongoing, registered_brokers};
+use protocol::metadata_response::MetadataResponsePartition;
 
 pub(crate) use self::actions::{alter_config, elect, reassign, start};
 use self::claim::Claim;
@@ -31,7 +32,7 @@ pub(crate) use self::watch::{Watch, await_completion};
 use crate::error::fatal;
 use crate::plan::{self, Confirmation};
 use crate::report::{Report, counted, size};
-use crate::session::{ByPartition, Session, metadata_request};
+use crate::session::{ByPartition, Partition, Session, metadata_request};
 use crate::terminal;
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(25);
@@ -463,12 +464,20 @@ pub(crate) type Targets = ByPartition<Vec<i32>>;
 
 /// Waits briefly until every broker shows these replicas.
 pub(crate) fn await_replicas(session: &mut Session, targets: &Targets) {
+    await_partitions(session, &|key, it| {
+        targets.get(key).is_none_or(|target| *target == it.replica_nodes)
+    });
+}
+
+/// Waits briefly until every broker shows all partitions as expected.
+pub(crate) fn await_partitions(
+    session: &mut Session,
+    is_expected: &(dyn Fn(&Partition, &MetadataResponsePartition) -> bool + Sync),
+) {
     session.await_propagation(&metadata_request(None), &|response| {
         response.topics.iter().all(|topic| {
-            topic.partitions.iter().all(|it| {
-                let partition = (topic.name.clone().unwrap_or_default(), it.partition_index);
-                targets.get(&partition).is_none_or(|target| *target == it.replica_nodes)
-            })
+            let name = topic.name.clone().unwrap_or_default();
+            topic.partitions.iter().all(|it| is_expected(&(name.clone(), it.partition_index), it))
         })
     });
 }

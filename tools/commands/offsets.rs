@@ -113,7 +113,7 @@ fn list_with_epochs(
         isolation_level: isolation as i8,
         timeout_ms,
         topics: by_topic(led)
-            .flat_map(|(name, indexes)| requests::list_offsets(&name, &indexes, timestamp).topics)
+            .map(|(name, indexes)| requests::list_offsets_topic(name, &indexes, timestamp))
             .collect(),
         ..Default::default()
     };

@@ -9,10 +9,9 @@ use std::{io, thread};
 
 use base::{Locked, SortedMap, SortedSet, Uuid};
 use client::error::unavailable;
-use client::requests::LATEST;
+use client::requests::{LATEST, list_offsets_topic};
 use client::session::Metadata;
 use client::{Session, join_address, succeeded};
-use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, ListOffsetsRequest, Str};
 
 use crate::link::RETRY_BACKOFF;
@@ -229,16 +228,8 @@ fn end_offsets(
         let led = (0..).zip(leaders.of_partition.iter()).filter(|(_, it)| **it == broker);
         let nested = topics.nest(
             led,
-            |partition_index, _| ListOffsetsPartition {
-                partition_index,
-                timestamp: LATEST,
-                ..Default::default()
-            },
-            |topic, partitions| ListOffsetsTopic {
-                name: topic.name.clone(),
-                partitions,
-                ..Default::default()
-            },
+            |index, _| index,
+            |topic, indexes| list_offsets_topic(topic.name.clone(), &indexes, LATEST),
         );
         let request = ListOffsetsRequest { replica_id: -1, topics: nested, ..Default::default() };
         for result in session.connect(broker)?.call(&request)?.topics {

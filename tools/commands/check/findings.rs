@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::facts::{QueryError, QueryResult};
+use crate::report::counted;
 
 /// A finding names at most this many partitions or topics.
 const ITEMS_MAX: usize = 5;
@@ -148,13 +149,9 @@ pub(super) fn all<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 }
 
 /// The count and the first items, as in `7 topics (a, b, c, d, e, …)`.
-pub(super) fn counted(items: &[impl Display], noun: &str) -> String {
+pub(super) fn listed(items: &[impl Display], noun: &str) -> String {
     let more = if items.len() > ITEMS_MAX { ", …" } else { "" };
-    format!("{} ({}{more})", plural(items.len(), noun), all(items.iter().take(ITEMS_MAX)))
-}
-
-pub(super) fn plural(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+    format!("{} ({}{more})", counted(items.len(), noun), all(items.iter().take(ITEMS_MAX)))
 }
 
 /// Escapes line breaks and terminal control characters, and truncates long text.

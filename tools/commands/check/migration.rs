@@ -6,8 +6,9 @@ use cluster_state::Condition;
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
 use super::facts::{Facts, Node, Process, QueryError};
-use super::findings::{Findings, all, counted, plural};
+use super::findings::{Findings, all, listed};
 use super::settings::{self, is_true};
+use crate::report::counted;
 
 pub(super) const ZOOKEEPER: &str = "Corelane cannot join a cluster that uses ZooKeeper. Upgrade to \
     Kafka 3.9 and complete its migration to KRaft first";
@@ -15,9 +16,10 @@ pub(super) const ZOOKEEPER: &str = "Corelane cannot join a cluster that uses Zoo
 /// Lists the nodes by their software.
 pub(super) fn describe(facts: &Facts, findings: &mut Findings) {
     let partitions = facts.topics.values().map(|it| it.partitions.len()).sum();
-    let (nodes, topics) = (plural(facts.nodes.len(), "node"), plural(facts.topics.len(), "topic"));
+    let (nodes, topics) =
+        (counted(facts.nodes.len(), "node"), counted(facts.topics.len(), "topic"));
     let text =
-        format!("{}, {nodes}, {topics}, {}", facts.cluster_id, plural(partitions, "partition"));
+        format!("{}, {nodes}, {topics}, {}", facts.cluster_id, counted(partitions, "partition"));
     findings.ok("cluster", text);
     for (id, process) in facts.processes() {
         let is_voter = facts.quorum.iter().flat_map(|it| &it.voters).any(|it| it.id == id);
@@ -69,7 +71,7 @@ pub(super) fn report_topic_errors<'a>(
         causes.entry(cause).or_default().push(name);
     }
     for ((cause, is_transient), names) in causes {
-        let cause = format!("{}: {cause}", counted(&names, "topic"));
+        let cause = format!("{}: {cause}", listed(&names, "topic"));
         findings.unchecked("topics", &QueryError { cause, is_transient });
     }
 }
@@ -152,11 +154,11 @@ fn check_quorum(facts: &Facts, findings: &mut Findings) {
     let Some(quorum) = findings.require("quorum", &facts.quorum) else { return };
     let lagging: Vec<_> =
         quorum.voters.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect();
-    let voters = plural(quorum.voters.len(), "voter");
+    let voters = counted(quorum.voters.len(), "voter");
     if lagging.is_empty() {
         findings.ok("quorum", format!("{voters} caught up, node {} leads", quorum.leader));
     } else {
-        let text = format!("{} not caught up. Start them, or wait", counted(&lagging, "voter"));
+        let text = format!("{} not caught up. Start them, or wait", listed(&lagging, "voter"));
         findings.not_yet("quorum", text);
     }
     if quorum.voters.len() <= quorum.majority() {
@@ -199,7 +201,7 @@ fn check_partitions(facts: &Facts, findings: &mut Findings) {
         (reassigning, "being reassigned. Wait, or cancel the reassignment"),
     ] {
         if !names.is_empty() {
-            findings.not_yet("partitions", format!("{} {state}", counted(&names, "partition")));
+            findings.not_yet("partitions", format!("{} {state}", listed(&names, "partition")));
         }
     }
     if findings.obstacles() == obstacles && facts.hidden_topics.is_empty() {
@@ -209,7 +211,7 @@ fn check_partitions(facts: &Facts, findings: &mut Findings) {
         let text = format!(
             "{} would be unavailable while a replica restarts. Raise the replication factor \
              above min.insync.replicas",
-            counted(&fragile, "partition")
+            listed(&fragile, "partition")
         );
         findings.warning("partitions", text);
     }

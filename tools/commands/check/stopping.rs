@@ -3,8 +3,9 @@
 use cluster_state::{Condition, Replication};
 
 use super::facts::{Facts, Node, Partition, Process, QueryError, Quorum, Voter};
-use super::findings::{Findings, all, counted, plural};
+use super::findings::{Findings, all, listed};
 use super::migration::{ZOOKEEPER, report_topic_errors};
+use crate::report::counted;
 
 /// What stopping the node does to one of its partitions.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +95,7 @@ fn check_quorum(
     let others = quorum.voters.iter().filter(|it| it.id != id);
     let (ready, lagging): (Vec<&Voter>, Vec<&Voter>) =
         others.partition(|it| it.is_caught_up && !is_unreachable(it.id));
-    let (voters, needed) = (plural(quorum.voters.len(), "voter"), quorum.majority());
+    let (voters, needed) = (counted(quorum.voters.len(), "voter"), quorum.majority());
     let remain = format!("{} of {voters} would remain caught up", ready.len());
     if ready.len() >= needed {
         let role = if quorum.leader == id { "; the node leads, so another is elected" } else { "" };
@@ -104,7 +105,7 @@ fn check_quorum(
         outages.report("quorum", text, findings);
     } else {
         let lagging: Vec<_> = lagging.iter().map(|it| it.id).collect();
-        let lagging = counted(&lagging, "voter");
+        let lagging = listed(&lagging, "voter");
         findings.not_yet("quorum", format!("{remain}, which is no majority. Wait for {lagging}"));
     }
 }
@@ -133,7 +134,7 @@ fn check_partitions(facts: &Facts, id: i32, outages: Outages, findings: &mut Fin
     let with = |wanted: Impact| {
         let found = impacts.iter().filter(|(impact, ..)| *impact == wanted);
         let names: Vec<_> = found.map(|(_, name, index)| format!("{name}-{index}")).collect();
-        (!names.is_empty()).then(|| counted(&names, "partition"))
+        (!names.is_empty()).then(|| listed(&names, "partition"))
     };
     if let Some(names) = with(Impact::TooFewReplicas) {
         let text = format!(

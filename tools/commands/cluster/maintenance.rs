@@ -12,10 +12,10 @@ use protocol::metadata_response::MetadataResponsePartition;
 
 use crate::error::{fatal, unavailable};
 use crate::moves::records::{self, Orders};
-use crate::moves::{self, Snapshot, Targets};
+use crate::moves::{self, Snapshot, Targets, await_partitions};
 use crate::plan;
 use crate::report::{Report, Table, row};
-use crate::session::{Backoff, ByPartition, Metadata, Partition, Session, label, metadata_request};
+use crate::session::{Backoff, ByPartition, Metadata, Partition, Session, label};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -207,19 +207,6 @@ fn await_handover(session: &mut Session, id: i32, plan: &mut Plan) -> Result<()>
         it.leader_id != id || !matches!(plan.get(key), Some(Ok(_)))
     });
     Ok(())
-}
-
-/// Waits briefly until every broker shows all partitions as expected.
-fn await_partitions(
-    session: &mut Session,
-    is_expected: &(dyn Fn(&Partition, &MetadataResponsePartition) -> bool + Sync),
-) {
-    session.await_propagation(&metadata_request(None), &|response| {
-        response.topics.iter().all(|topic| {
-            let name = topic.name.clone().unwrap_or_default();
-            topic.partitions.iter().all(|it| is_expected(&(name.clone(), it.partition_index), it))
-        })
-    });
 }
 
 /// Orders that make the least burdened in-sync replica the leader, and put `broker` last.
