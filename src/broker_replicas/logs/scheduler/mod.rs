@@ -12,7 +12,7 @@
 //! | 4 | write-back | follows the appends; keeps the disk's queue short; pauses for an election |
 //! | 5 | appends of other followers | wait with producers, and at 4 MiB per log |
 //! | 6 | creations, recoveries | a few at a time; unawaited creations slow down for appends |
-//! | 7 | seals, deletions of segments and logs | as creations; seals are spread out while busy |
+//! | 7 | seals, deletions of segments and logs | as creations |
 //! | 8 | each [`io_api::WorkClass`], such as compaction | is charged to the directory's budget |
 //!
 //! The driver times the disk's steps, and `budgets::disk_latency` turns their latency into the
@@ -50,11 +50,9 @@ const RECOVERIES_MAX: Tunable = Tunable::new("log recoveries", 1, 64);
 const MAINTAINED_MAX: Tunable = Tunable::new("maintained logs", 1, 2);
 /// Deleted logs whose files are removed at a time.
 const REMOVALS_MAX: Tunable = Tunable::new("removed logs", 1, 4);
-const CREATION_SPREAD: Spread =
-    Spread { min: Duration::ZERO, max: Duration::from_secs(8), group: 4 };
-/// Nothing waits for a seal, but requested syncs would wait behind many.
-const MAINTENANCE_SPREAD: Spread =
-    Spread { min: Duration::from_secs(3), group: 1, ..CREATION_SPREAD };
+const CREATION_SPREAD: Spread = Spread { max: Duration::from_secs(8), group: 4 };
+/// Requested syncs would wait behind a group of seals.
+const MAINTENANCE_SPREAD: Spread = Spread { group: 1, ..CREATION_SPREAD };
 /// A removal frees space, and costs much less than a creation.
 const REMOVAL_SPREAD: Spread = Spread { max: Duration::from_secs(1), ..CREATION_SPREAD };
 /// A directory that takes fewer bytes per second has no producers to protect.

@@ -11,10 +11,9 @@ use crate::budgets::Slots;
 const SPACING_MAX: Duration = Duration::from_millis(200);
 
 /// The time after the last addition within which the waiting work of a busy directory starts.
-/// Between the two bounds, the directory's rate decides.
+/// It starts sooner if the directory's rate admits that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spread {
-    pub(crate) min: Duration,
     pub(crate) max: Duration,
     /// Logs that start together share their syncs, and the wake-ups of their shard.
     pub(crate) group: usize,
@@ -93,15 +92,13 @@ impl<T> Queue<T> {
         let group = spread.group.min(self.waiting.len());
         let (ready_at, added_at) =
             (*self.ready_at.get_or_insert(now), *self.added_at.get_or_insert(now));
-        let [earliest, latest] = [spread.min, spread.max].map(|spread| {
-            let left = (added_at + spread).since(ready_at.max(added_at));
-            ready_at + SPACING_MAX.min(left / self.waiting.len() as u32) * group as u32
-        });
-        if now >= latest || (now >= earliest && self.rate.take(now, group)) {
+        let left = (added_at + spread.max).since(ready_at.max(added_at));
+        let latest = ready_at + SPACING_MAX.min(left / self.waiting.len() as u32) * group as u32;
+        if now >= latest || self.rate.take(now, group) {
             self.admitted = group - 1;
             return true;
         }
-        let at = self.rate.retry_at().unwrap_or(earliest).clamp(earliest, latest);
+        let at = self.rate.retry_at().unwrap_or(ready_at).clamp(ready_at, latest);
         if self.wake_at.is_none_or(|set| set <= now || at < set) {
             self.wake_at = Some(at);
             wake_at(at);
@@ -229,12 +226,14 @@ mod tests {
 
     #[test]
     fn hastened_work_starts_first_and_is_not_spaced_out() {
-        let (mut pacer, log) = (FileWorkPacer::new(9, vec![shared(9)]), Token::from_bits);
+        let (slots, rate) = shared(9);
+        rate.set_rate(Instant::ZERO, Some(1.0));
+        assert!(rate.waiter().take(Instant::ZERO, 1), "the rate is now in debt");
+        let (mut pacer, log) = (FileWorkPacer::new(9, vec![(slots, rate)]), Token::from_bits);
         (0..6).for_each(|id| pacer.push(0, log(id), id));
         [4, 2, 5].into_iter().for_each(|id| pacer.hasten(0, log(id)));
         assert_eq!([2, 2, 0].map(|id| pacer.cancel(0, log(id))), [true, false, true]);
-        let time = Duration::from_secs(1);
-        let spread = Spread { min: time, max: time, group: 1 };
+        let spread = Spread { max: Duration::from_secs(1), group: 1 };
         let started =
             std::iter::from_fn(|| pacer.pop_spaced(Instant::ZERO, spread, |_| true, drop));
         assert_eq!(Vec::from_iter(started.map(|(_, id)| id)), [4, 5]);
@@ -257,13 +256,13 @@ mod tests {
     /// The milliseconds at which logs start, if each shard queues `logs` and each takes no time.
     fn spaced_starts(
         (shards, logs): (usize, u64),
-        (min, max, group): (u64, u64, usize),
+        (max, group): (u64, usize),
         rate: Option<f64>,
         is_busy: bool,
     ) -> Vec<u128> {
         let (shared, mut starts) = (shared(1), Vec::new());
         shared.1.set_rate(Instant::ZERO, rate);
-        let spread = Spread { min: Duration::from_secs(min), max: Duration::from_secs(max), group };
+        let spread = Spread { max: Duration::from_secs(max), group };
         let mut timers = base::Timers::default();
         let mut pacers = Vec::from_iter((0..shards).map(|shard| {
             let mut pacer = FileWorkPacer::new(2, vec![shared.clone()]);
@@ -284,12 +283,11 @@ mod tests {
     }
 
     #[test]
-    fn the_work_of_a_busy_directory_is_spread_over_the_least_time_unless_that_is_too_fast() {
-        assert_eq!(spaced_starts((1, 3), (3, 8, 1), Some(1.0), false), [0, 0, 0]);
-        assert_eq!(spaced_starts((1, 3), (0, 8, 1), None, true), [0, 0, 0]);
-        assert_eq!(spaced_starts((1, 3), (3, 8, 1), None, true), [200, 400, 600]);
-        let every_10_ms = Vec::from_iter((1..=300).map(|it| it * 10));
-        assert_eq!(spaced_starts((1, 300), (3, 8, 1), Some(1_000.0), true), every_10_ms);
+    fn only_the_work_of_a_busy_directory_waits_for_the_rate_and_never_for_long() {
+        assert_eq!(spaced_starts((1, 3), (8, 1), Some(1.0), false), [0, 0, 0]);
+        assert_eq!(spaced_starts((1, 3), (8, 1), None, true), [0, 0, 0]);
+        assert_eq!(spaced_starts((1, 3), (8, 1), Some(100.0), true), [0, 10, 20]);
+        assert_eq!(spaced_starts((1, 3), (8, 1), Some(1.0), true), [0, 200, 400]);
     }
 
     #[test]
@@ -297,14 +295,14 @@ mod tests {
         for (shards, logs, last_ms) in
             [(1, 400, 3_990..4_100), (10, 40, 3_900..4_100), (63, 1_000, 7_900..8_001)]
         {
-            let starts = spaced_starts((shards, logs), (0, 8, 1), Some(100.0), true);
+            let starts = spaced_starts((shards, logs), (8, 1), Some(100.0), true);
             assert!(last_ms.contains(starts.last().unwrap()), "{shards}: {:?}", starts.last());
         }
     }
 
     #[test]
     fn a_group_starts_together_and_pays_for_all_its_logs() {
-        let starts = spaced_starts((1, 10), (0, 8, 4), Some(100.0), true);
+        let starts = spaced_starts((1, 10), (8, 4), Some(100.0), true);
         assert_eq!(starts, [0, 0, 0, 0, 40, 40, 40, 40, 80, 80]);
     }
 }
