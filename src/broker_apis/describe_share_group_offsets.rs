@@ -2,6 +2,8 @@
 //! unless the request does, the share coordinators return their start offsets, and the partitions'
 //! leaders return the end offsets for the lag.
 
+use std::sync::Arc;
+
 use acl::{Operation, Resource};
 use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
 use broker_services::cluster::{Destination, Route};
@@ -9,8 +11,11 @@ use broker_services::share::LATEST;
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out;
+use broker_shard::handlers::stages::next_stage;
 use io_api::Tunable;
+use metadata::Image;
 use network::{RequestError, descriptor};
 use protocol::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
@@ -36,7 +41,9 @@ use crate::slices::{ENTRIES_PER_SLICE, Slices};
 const VERSION_LAG: i16 = 1;
 const UNKNOWN_OFFSET: i64 = -1;
 /// How many summaries one request has at the persister at a time.
-const SUMMARIES_MAX: Tunable = Tunable::new("share state summaries", 1, 2_048);
+const SUMMARIES_MAX: Tunable = Tunable::new("share state summaries", 1, 512);
+/// Indexing a partition takes as long as decoding this many elements.
+const ELEMENTS_PER_PARTITION: usize = 8;
 
 pub(crate) const API: Api = Api {
     audit: Audit::Exempt,
@@ -90,8 +97,17 @@ fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut 
                 Err(code) => groups[index].error_code = code,
             }
         }
-        let unread = share_partitions(exchange, &groups);
-        read_start_offsets(exchange, groups, unread, Vec::new(), rest);
+        let topics = groups.iter().flat_map(|it| &it.topics);
+        let count: usize = topics.map(|it| it.partitions.len()).sum();
+        let image = exchange.cx.view.map(|it| Arc::clone(&it.image)).unwrap_or_default();
+        compute(
+            exchange,
+            count * ELEMENTS_PER_PARTITION,
+            move |_| (share_partitions(&image, &groups), groups),
+            |exchange, (unread, groups)| {
+                read_start_offsets(exchange, groups, unread, Vec::new(), rest);
+            },
+        );
     });
 }
 
@@ -111,12 +127,12 @@ fn topic(exchange: &Exchange<'_>, requested: DescribeShareGroupOffsetsRequestTop
 }
 
 /// The existing partitions in the response, each with the rows that name it.
-fn share_partitions(exchange: &Exchange<'_>, groups: &[Group]) -> SortedMap<ShareKey, Vec<Row>> {
+fn share_partitions(image: &Image, groups: &[Group]) -> SortedMap<ShareKey, Vec<Row>> {
     let mut rows: SortedMap<ShareKey, Vec<Row>> = SortedMap::new();
     for (g, group) in groups.iter().enumerate().filter(|(_, it)| !it.group_id.is_empty()) {
         let id = Str::from(&*group.group_id);
         for (t, topic) in group.topics.iter().enumerate() {
-            let Some(known) = exchange.cx.image.and_then(|it| it.topic(topic.topic_id)) else {
+            let Some(known) = image.topic(topic.topic_id) else {
                 continue;
             };
             let indexes = topic.partitions.iter().map(|it| PartitionIndex(it.partition_index));
@@ -138,7 +154,8 @@ fn read_start_offsets(
     rest: Rest,
 ) {
     if unread.is_empty() {
-        return read_end_offsets(exchange, groups, progress, rest);
+        let count = progress.len();
+        return next_stage(exchange, count, |it| read_end_offsets(it, groups, progress, rest));
     }
     let shard = exchange.cx.setup.shard;
     let slice = std::iter::from_fn(|| unread.pop_first())
@@ -164,7 +181,9 @@ fn read_start_offsets(
                 progress.extend(done.map(|done| (row, done)));
             }
         }
-        read_start_offsets(exchange, groups, unread, progress, rest);
+        next_stage(exchange, unread.len(), |it| {
+            read_start_offsets(it, groups, unread, progress, rest);
+        });
     });
 }
 

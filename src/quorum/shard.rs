@@ -195,13 +195,8 @@ impl Quorum {
             Event::Computed { .. } => unreachable!("only data shards start computations"),
             Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer, is_handshaking } => {
-                self.listeners.server_mut().opened(
-                    now.mono,
-                    socket,
-                    listener,
-                    peer,
-                    is_handshaking,
-                );
+                let server = self.listeners.server_mut();
+                server.opened(now.mono, socket, listener, peer, is_handshaking);
             }
             Event::Received { socket, bytes } => {
                 if !self.peers.connections().on_received(now.mono, socket, bytes.clone(), effects) {

@@ -13,8 +13,6 @@ pub(crate) const RECORD: usize = 26;
 pub(crate) const FIELD: usize = 15;
 /// Parsing and encoding the fields before a record's key.
 pub(crate) const RECORD_COPY: usize = 50;
-/// The bytes of a new Zstandard encoder per unit. About half of them are touched at once.
-pub(crate) const NEW_BYTES_PER_WORK: usize = 2;
 
 impl Codec {
     /// Decompressing to one byte.
@@ -60,7 +58,7 @@ impl Compression {
                 ..=2 => 4,
                 3..=4 => 6,
                 5..=10 => 32,
-                11..=12 => 64,
+                11..=12 => 100,
                 13..=15 => 128,
                 16.. => 400,
             },

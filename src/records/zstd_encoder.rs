@@ -4,10 +4,9 @@
 //! parameters, either takes tens or hundreds of milliseconds at a high level.
 
 use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective;
-use zstd::zstd_safe::{self, CCtx, CParameter, InBuffer, OutBuffer, ResetDirective};
+use zstd::zstd_safe::{self, CCtx, CParameter, InBuffer, OutBuffer, ResetDirective, Strategy};
 
 use crate::output::CHUNK_BYTES;
-use crate::work;
 
 /// From this level on, matches are found in a tree.
 const TREE_LEVEL_MIN: i32 = 13;
@@ -19,6 +18,8 @@ const LEVEL_MAX: i32 = 19;
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 /// Each block has its own entropy tables, so smaller ones would cost more of the ratio.
 const BLOCK_WORK_MAX: usize = 3_300_000;
+/// The bytes of a new encoder for each unit of work. About half of them are touched at once.
+const NEW_BYTES_PER_WORK: usize = 2;
 const VALID: &str = "the parameters are valid, and the output has room";
 
 pub(crate) struct Encoder {
@@ -61,7 +62,7 @@ impl Encoder {
 
     /// The work of touching new memory since the last call.
     pub(crate) fn take_setup_work(&mut self) -> usize {
-        std::mem::take(&mut self.new_bytes) / work::NEW_BYTES_PER_WORK
+        std::mem::take(&mut self.new_bytes) / NEW_BYTES_PER_WORK
     }
 
     pub(crate) fn written(&self) -> usize {
@@ -131,6 +132,10 @@ fn configure(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
     if level >= BOUNDED_SEARCH_LEVEL_MIN {
         set(CParameter::SearchLog(4));
         set(CParameter::TargetLength(128));
+    }
+    if level > BOUNDED_SEARCH_LEVEL_MIN {
+        // The strongest strategy differs from this one in compressing the first block twice.
+        set(CParameter::Strategy(Strategy::ZSTD_btultra));
     }
     match frame_bytes {
         // Declaring a larger size would keep `zstandard::Decoder` from reusing its context.

@@ -119,10 +119,8 @@ impl Subscriptions {
             ..
         } = fetch;
         let id = SubscriptionId { home: by.shard, session };
-        let subscription = self.all.get_or_insert_with(id, || Subscription {
-            mode: mode.clone(),
-            ..Subscription::default()
-        });
+        let new = || Subscription { mode: mode.clone(), ..Subscription::default() };
+        let subscription = self.all.get_or_insert_with(id, new);
         subscription.fail_request(cx);
         subscription.state = match by.id {
             Token::NONE => State::Quiet,

@@ -423,7 +423,7 @@ impl<M: Hosted> CoordinatorHost<M> {
         }))
     }
 
-    /// Tells a coordinator what it has missed. It appends and responds only after that.
+    /// Delivers the events that a coordinator has missed. It appends and responds only after that.
     pub(super) fn on_returned(&mut self, now: Now, logs: &mut impl Logs, returned: Returned<M>) {
         let Returned(key, mut instance) = returned;
         let away = self.away.remove(&key).expect("a coordinator returns once");

@@ -88,6 +88,15 @@ pub struct Caches {
     pub(super) topic_traffic: TopicTraffic,
 }
 
+impl Caches {
+    /// Sends the next batch of queued topic creations, unless the node is stopping.
+    pub(super) fn create_next_topics(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        if !node.is_stopping {
+            self.topic_creator.send_next(cx, node.config.current());
+        }
+    }
+}
+
 /// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
 /// [`Exchange::wait`]. It implements the events that it has asked for.
 pub trait Continuation: UnpackReply {
@@ -404,7 +413,7 @@ impl Exchange<'_> {
         topics: impl IntoIterator<Item = &'t str>,
     ) {
         self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
-        self.caches.topic_creator.send_next(&mut self.cx, self.node);
+        self.caches.create_next_topics(&mut self.cx, self.node);
     }
 
     /// Creates topics with their own settings in the background, as the client. After a failure a
@@ -418,7 +427,7 @@ impl Exchange<'_> {
         let requester =
             Requester { client_id: client_id.map(str::to_owned), caller: self.caller() };
         self.caches.topic_creator.enqueue_defined(self.cx.now.mono, &requester, topics, backoff);
-        self.caches.topic_creator.send_next(&mut self.cx, self.node);
+        self.caches.create_next_topics(&mut self.cx, self.node);
     }
 }
 

@@ -373,7 +373,7 @@ impl Handlers {
         topics: &[CreatableTopic],
     ) {
         self.caches.topic_creator.enqueue_internal(cx.now.mono, topics);
-        self.caches.topic_creator.send_next(cx, node);
+        self.caches.create_next_topics(cx, node);
     }
 
     /// The controller has responded to an automatic topic creation, or failed to.
@@ -386,7 +386,7 @@ impl Handlers {
         self.caches.topic_creator.on_response(cx.now.mono, response);
         // No image will wake the requests that wait for a topic that was refused.
         self.on_metadata(cx, node);
-        self.caches.topic_creator.send_next(cx, node);
+        self.caches.create_next_topics(cx, node);
     }
 
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {

@@ -19,7 +19,6 @@ use protocol::create_topics_response::CreatableTopicResult;
 use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFrame, Str};
 use shard_messages::QuorumRequest;
 
-use super::NodeState;
 use super::creation_errors::CreationErrors;
 use super::creation_queue::{Batch, CreationQueue, Requester};
 
@@ -117,12 +116,8 @@ impl TopicCreator {
         topics.iter().for_each(|topic| self.queue.enqueue_defined(now, &requester, topic));
     }
 
-    /// Sends the next batch unless one is in flight or the node is stopping.
-    pub(super) fn send_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
-        if node.is_stopping {
-            return;
-        }
-        let config = node.config.current();
+    /// Sends the next batch unless one is in flight.
+    pub(super) fn send_next(&mut self, cx: &mut Context<'_>, config: &BrokerConfig) {
         let Some(batch) = self.queue.next_batch(cx.now.mono) else { return };
         let Batch { requester: Requester { client_id, caller }, topics, mut definitions, .. } =
             batch;

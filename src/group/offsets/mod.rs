@@ -26,7 +26,7 @@ use crate::manager::GroupManager;
 use crate::message::{GroupEnvelope, GroupReply, GroupRequest};
 use crate::turn::{GROUP_WORK, Machine, OFFSET_WORK};
 
-/// A DeleteGroups or OffsetDelete that takes several turns, so that the log can take its tombstones.
+/// A DeleteGroups or OffsetDelete. It takes several turns, so that the log can keep up with it.
 #[derive(Debug)]
 struct Deletion {
     envelope: GroupEnvelope,
