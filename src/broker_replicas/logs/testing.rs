@@ -262,9 +262,9 @@ impl TestLogs {
         self.commit_value(token, b"value");
     }
 
-    /// A log that has just rolled, in a directory that is busy.
+    /// A log in a directory that is busy. Another 600 KB roll it.
     pub(crate) fn open_busy(&mut self) -> Token {
-        let token = self.open(0, config(&[("segment.bytes", "1048576")]));
+        let token = self.open(0, config(&[("segment.bytes", "1500000")]));
         for _ in 0..2 {
             self.commit_value(token, &vec![0; 600_000]);
             let TestShard { setup, now, .. } = &self.shard;
@@ -273,7 +273,7 @@ impl TestLogs {
         token
     }
 
-    fn commit_value(&mut self, token: Token, value: &[u8]) {
+    pub(crate) fn commit_value(&mut self, token: Token, value: &[u8]) {
         let logs = self.manager.logs_mut();
         let end = logs[token].end_offset();
         let parsed = Batches::parse(&stamped(&batch(value), end.0, 0), end).unwrap();

@@ -14,7 +14,7 @@ use broker_replicas::mail::Requester;
 use broker_replicas::replicas::PartitionEvent;
 use bytes::Bytes;
 use coordinator::{
-    Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
+    Append, Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
 };
 use io_api::{Computation, Tunable, Tuning};
 use metadata::Image;
@@ -124,6 +124,14 @@ struct Away<M: Hosted> {
 enum Input<E> {
     Partition(PartitionEvent),
     Result(E),
+}
+
+impl<E> Input<E> {
+    /// Whether it makes the coordinator drop the writes that are not in the log.
+    fn forbids_appends(&self) -> bool {
+        use PartitionEvent::{Appended, Resigned};
+        matches!(self, Self::Partition(Resigned | Appended { result: Err(_), .. }))
+    }
 }
 
 /// The result of a computation of [`CoordinatorHost::next_departure`].
@@ -377,14 +385,7 @@ impl<M: Hosted> CoordinatorHost<M> {
         while let Some(key) = self.dirty.pop() {
             let Some(instance) = self.partitions.get_mut(&key) else { continue };
             instance.is_dirty = false;
-            let log = logs.state(key);
-            // Every new image makes the coordinators dirty, so a changed limit arrives here.
-            log.inspect(|log| instance.coordinator.set_batch_bytes_max(log.batch_bytes_max));
-            if log.is_some_and(|log| !log.is_paused) {
-                instance.coordinator.flush(now, |append| {
-                    logs.append(key, append, instance.tag).map_err(|error| error.0)
-                });
-            }
+            instance.flush(now, logs, key);
             if instance.coordinator.phase() == Phase::Unloaded && instance.load_at.is_none() {
                 let (name, epoch) = (instance.name.clone(), instance.coordinator.epoch());
                 tracing::info!(partition = %name, "reloading coordinator");
@@ -423,12 +424,17 @@ impl<M: Hosted> CoordinatorHost<M> {
         }))
     }
 
-    /// Delivers the events that a coordinator has missed. It appends and responds only after that.
+    /// Delivers the events that a coordinator has missed. It responds only after that.
     pub(super) fn on_returned(&mut self, now: Now, logs: &mut impl Logs, returned: Returned<M>) {
         let Returned(key, mut instance) = returned;
         let away = self.away.remove(&key).expect("a coordinator returns once");
         instance.coordinator.guard_expiry(self.expiry);
         instance.coordinator.update_metadata(now, Arc::clone(&self.image));
+        // A write cannot be rolled back once a marker has been applied behind it. So the log must
+        // first have had the chance to reject the batch of a producer that was fenced meanwhile.
+        if !away.inputs.iter().any(Input::forbids_appends) {
+            instance.flush(now, logs, key);
+        }
         self.partitions.insert(key, instance);
         self.touch(key);
         for input in away.inputs {
@@ -565,6 +571,16 @@ impl<M: Hosted> CoordinatorHost<M> {
 }
 
 impl<M: Hosted> Instance<M> {
+    fn flush(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) {
+        let Some(log) = logs.state(key) else { return };
+        // Every new image makes the coordinators dirty, so a changed limit arrives here.
+        self.coordinator.set_batch_bytes_max(log.batch_bytes_max);
+        if !log.is_paused {
+            let append = |it: &Append| logs.append(key, it, self.tag).map_err(|error| error.0);
+            self.coordinator.flush(now, append);
+        }
+    }
+
     /// Returns the work done.
     fn continue_load(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) -> usize {
         let (Some(loader), Some(log)) = (&mut self.loader, logs.state(key)) else { return 0 };

@@ -31,8 +31,13 @@ const LOADING: Response = Err(CoordinatorError::Loading);
 type Response = Result<usize, CoordinatorError>;
 
 /// Each request writes one record and gets the number of records. An image sets its timer.
-/// The step size of a request is the last field.
-struct Counter(Vec<Position>, Option<Instant>, usize);
+#[derive(Default)]
+struct Counter {
+    records: Vec<Position>,
+    timer: Option<Instant>,
+    request_size: usize,
+    markers: usize,
+}
 
 impl StateMachine for Counter {
     type Request = ();
@@ -42,7 +47,7 @@ impl StateMachine for Counter {
     type Metadata = Image;
 
     fn replay(&mut self, _: &Replayed<'_>) -> Result<(), ReplayError> {
-        self.0.push(Position::default());
+        self.records.push(Position::default());
         Ok(())
     }
 
@@ -53,36 +58,40 @@ impl StateMachine for Counter {
     }
 
     fn step_size(&self, step: Step<'_, Self>, _: &Image) -> usize {
-        if matches!(step, Step::Request(())) { self.2 } else { 0 }
+        if matches!(step, Step::Request(())) { self.request_size } else { 0 }
     }
 
     fn handle(&mut self, turn: &mut Turn<'_, Self>, (): (), ticket: Token) {
         self.on_event(turn, ());
-        turn.respond(ticket, Ok(self.0.len()));
+        turn.respond(ticket, Ok(self.records.len()));
     }
 
     fn on_event(&mut self, turn: &mut Turn<'_, Self>, (): ()) {
         turn.write(&[KeyValue { key: Bytes::new(), value: None }]).unwrap();
         turn.after_commit(turn.epoch);
-        self.0.push(turn.position());
+        self.records.push(turn.position());
+    }
+
+    fn on_marker(&mut self, _: &mut Turn<'_, Self>, _: coordinator::Marker) {
+        self.markers += 1;
     }
 
     fn on_commit(&mut self, _: &mut Turn<'_, Self>, _: Position) {}
 
     fn rollback(&mut self, _: &mut Turn<'_, Self>, position: Position) {
-        self.0.retain(|end| *end <= position);
+        self.records.retain(|end| *end <= position);
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        self.1
+        self.timer
     }
 
     fn on_metadata_update(&mut self, turn: &mut Turn<'_, Self>, _: &Image) {
-        self.1 = Some(turn.now.mono);
+        self.timer = Some(turn.now.mono);
     }
 
     fn on_timer(&mut self, turn: &mut Turn<'_, Self>) {
-        self.1 = None;
+        self.timer = None;
         turn.charge(WORK_PER_TURN.default_count() / 2);
         turn.act_now(turn.epoch);
     }
@@ -103,7 +112,7 @@ impl Hosted for Counter {
     type Config = usize;
 
     fn create(step_size: &usize, _: Random) -> (Self, WriteConfig) {
-        (Self(Vec::new(), None, *step_size), WriteConfig::default())
+        (Self { request_size: *step_size, ..Self::default() }, WriteConfig::default())
     }
 }
 
@@ -112,6 +121,7 @@ struct FakeLog {
     written: Vec<Bytes>,
     in_flight: VecDeque<(u64, Bytes)>,
     is_paused: bool,
+    rejection: Option<ErrorCode>,
     is_opening: bool,
     next_read: Option<LoadRead>,
     reads: usize,
@@ -151,6 +161,7 @@ impl Logs for FakeLog {
     }
 
     fn append(&mut self, _: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode> {
+        self.rejection.take().map_or(Ok(()), Err)?;
         self.in_flight.push_back((tag, append.batch.clone()));
         Ok(())
     }
@@ -448,4 +459,37 @@ fn a_coordinator_that_is_replaced_while_it_is_on_a_helper_thread_appends_nothing
     assert_eq!(fixture.replies, [[NOT_COORDINATOR]]);
     assert!(fixture.log.in_flight.is_empty());
     assert_eq!(fixture.host.counts().active, 1);
+}
+
+#[test]
+fn a_write_that_is_fenced_while_it_is_on_a_helper_thread_causes_no_reload() {
+    let mut fixture = Fixture::with_step_size(1 << 20);
+    fixture.elect(Counter::TOPIC, 1);
+    fixture.request(&[KEY]);
+    let (producer_id, error) = (base::ProducerId(7), ErrorCode::INVALID_PRODUCER_EPOCH);
+    fixture.compute(|it| {
+        it.log.rejection = Some(error);
+        it.event(PartitionEvent::MarkerWritten {
+            producer_id,
+            committed: false,
+            offset: Offset(0),
+        });
+    });
+    assert_eq!(fixture.replies, [[Err(CoordinatorError::AppendFailed(error.0))]]);
+    let (_, counter) = fixture.host.active(None).next().expect("it is active");
+    assert_eq!(counter.markers, 1, "a reloaded one would have seen none");
+}
+
+#[test]
+fn a_coordinator_appends_nothing_behind_a_batch_that_failed_while_it_was_away() {
+    let mut fixture = Fixture::with_step_size(1 << 20);
+    fixture.elect(Counter::TOPIC, 1);
+    fixture.request(&[KEY]);
+    fixture.compute(|it| it.request(&[KEY]));
+    fixture.compute(|it| {
+        let (tag, _) = it.log.in_flight.pop_front().expect("the first batch");
+        it.event(PartitionEvent::Appended { tag, result: Err(ErrorCode::KAFKA_STORAGE_ERROR) });
+    });
+    assert!(fixture.log.in_flight.is_empty());
+    assert_eq!(fixture.replies, [[Err(CoordinatorError::AppendFailed(56))]; 2]);
 }

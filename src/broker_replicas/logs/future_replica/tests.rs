@@ -63,19 +63,24 @@ fn a_seal_on_a_busy_disk_waits_for_its_timer_unless_the_log_moves() {
     for is_moved in [false, true] {
         let mut test = TestLogs::new();
         let token = test.open_busy();
+        // Other logs have used up the rate of file work.
+        test.shard.setup.shared.logs.disks[0].file_work.record(test.shard.now.mono, 1_000);
+        test.commit_value(token, &vec![0; 600_000]);
         assert_eq!(test.manager.logs()[token].recovery_point(), Offset(0));
         if is_moved {
             request(&mut test, 1);
             assign(&mut test, 1);
             assert_eq!(test.manager.settled_directory(key(0)), Some(1));
         } else {
-            let due = test.manager.logs().next_timer().unwrap();
-            assert_eq!(due.since(test.shard.now.mono).as_millis(), 200);
-            test.shard.now.mono = due;
-            test.manager.on_time(&mut test.shard.cx());
-            test.settle();
+            let start = test.shard.now.mono;
+            while test.manager.logs()[token].recovery_point() == Offset(0) {
+                test.shard.now.mono = test.manager.logs().next_timer().unwrap();
+                test.manager.on_time(&mut test.shard.cx());
+                test.settle();
+            }
+            assert_eq!(test.shard.now.mono.since(start).as_millis(), 200);
         }
-        assert!(test.manager.logs()[token].recovery_point() >= Offset(1), "moved: {is_moved}");
+        assert!(test.manager.logs()[token].recovery_point() >= Offset(2), "moved: {is_moved}");
     }
 }
 

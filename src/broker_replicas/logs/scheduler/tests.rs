@@ -65,6 +65,7 @@ fn only_a_busy_directory_with_space_defers_seals_and_removals() {
         let rates = node.run(tenths, write_rate);
         let is_limited = |it: usize| rates.budgets[it].floor(WorkClass::Removals).is_some();
         assert_eq!([0, 1].map(is_limited), [defers, false]);
+        node.setup.shared.logs.disks[0].file_work.record(node.now, 1_000);
         node.other.maintenance.retain_running(|_| false);
         node.other.maintenance.push(0, LOG, ());
         assert_eq!(node.other.next_maintained(node.now, drop).is_none(), defers);
