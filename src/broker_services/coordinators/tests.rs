@@ -485,11 +485,12 @@ fn a_coordinator_appends_nothing_behind_a_batch_that_failed_while_it_was_away() 
     let mut fixture = Fixture::with_step_size(1 << 20);
     fixture.elect(Counter::TOPIC, 1);
     fixture.request(&[KEY]);
-    fixture.compute(|it| it.request(&[KEY]));
+    // The third write seals the batch of the second.
+    fixture.compute(|it| it.request(&[KEY, KEY]));
     fixture.compute(|it| {
         let (tag, _) = it.log.in_flight.pop_front().expect("the first batch");
         it.event(PartitionEvent::Appended { tag, result: Err(ErrorCode::KAFKA_STORAGE_ERROR) });
     });
     assert!(fixture.log.in_flight.is_empty());
-    assert_eq!(fixture.replies, [[Err(CoordinatorError::AppendFailed(56))]; 2]);
+    assert_eq!(fixture.replies.concat(), [Err(CoordinatorError::AppendFailed(56)); 3]);
 }
