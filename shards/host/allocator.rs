@@ -5,9 +5,10 @@ use std::sync::Once;
 
 use mimalloc::sys::{mi_option_arena_is_numa_local, mi_option_arena_max_object_size};
 use mimalloc::{Arena, MiMalloc, ReserveOptions};
+use uring::LargeBlocks;
 
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: LargeBlocks<MiMalloc> = LargeBlocks::new(MiMalloc);
 
 /// The largest block that is kept for reuse. A replica fetch response of the default size fits.
 const REUSED_BLOCK_KIB_MAX: c_long = 12 << 10;
@@ -22,6 +23,12 @@ const FILLERS_MAX: usize = 1024;
 /// that it outgrows resident for seconds, outside the memory budget.
 pub fn configure() {
     mimalloc::option_set(mi_option_arena_max_object_size, REUSED_BLOCK_KIB_MAX);
+}
+
+/// Starts the thread that returns such blocks to the kernel.
+pub(crate) fn start_thread() -> Result<(), String> {
+    let started = ALLOCATOR.start_thread();
+    started.map_err(|error| format!("cannot start the thread that frees memory: {error}"))
 }
 
 /// Reserves address space for the threads that start on the caller's NUMA node. The kernel places a

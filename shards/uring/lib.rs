@@ -14,6 +14,7 @@ mod directory;
 mod error;
 mod eventfd;
 mod file;
+mod large_blocks;
 mod locked_memory;
 mod operation;
 mod pool;
@@ -32,6 +33,7 @@ pub use eventfd::EventFd;
 pub use file::{
     LockTable, OpenCount, OpenFile, REQUEST_BYTES, Residency, deferring_closes, page_start,
 };
+pub use large_blocks::LargeBlocks;
 pub use operation::{Completion, Operation, OperationId};
 pub use pool::{Job, JobQueue, Slot, ThreadPool, pause};
 pub use probe::{

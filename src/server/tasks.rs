@@ -5,8 +5,9 @@ use rustix::process::{Resource, getrlimit, getuid};
 
 use crate::cgroups::Limit;
 
-/// The main thread, the log's, the flight recorder's, and the one that loads TLS stores.
-const FIXED_THREADS: usize = 4;
+/// The main thread, the log's, the flight recorder's, the allocator's, and the one that loads TLS
+/// stores.
+const FIXED_THREADS: usize = 5;
 /// For the admin listener, logins and the notification of systemd.
 const OPTIONAL_THREADS: usize = 8;
 /// Each makes about a thousand handshakes per second.
@@ -99,7 +100,7 @@ mod tests {
         let (tasks, disk_threads) = fit(Some(200), 1).unwrap();
         assert!(tasks.warning().unwrap().contains("the task limit is 200"));
         assert!((60..90).contains(&disk_threads), "{disk_threads}");
-        assert_eq!(fit(Some(88), 1).unwrap().1, 0);
-        assert!(fit(Some(87), 1).unwrap_err().contains("needs at least 88 threads"));
+        assert_eq!(fit(Some(89), 1).unwrap().1, 0);
+        assert!(fit(Some(88), 1).unwrap_err().contains("needs at least 89 threads"));
     }
 }

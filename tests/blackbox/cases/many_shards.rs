@@ -74,11 +74,11 @@ fn running_out_of_threads_only_delays_file_operations() {
     if target() == Target::Kafka {
         return;
     }
-    // The node needs 20 or 21 threads. If its rings count as locked memory, it uses epoll.
+    // The node needs 21 or 22 threads. If its rings count as locked memory, it uses epoll.
     let settings = [("corelane.shards", "8"), ("corelane.io.backend", "auto")];
-    let mut broker = start(&settings, &as_service_user(1, 22, 128));
+    let mut broker = start(&settings, &as_service_user(1, 23, 128));
     let log = serve_across_a_restart(&mut broker, 64);
-    assert!(log.contains(OUT_OF_THREADS) && log.contains("the task limit is 22"), "{log}");
+    assert!(log.contains(OUT_OF_THREADS) && log.contains("the task limit is 23"), "{log}");
 }
 
 #[test]
