@@ -92,11 +92,12 @@ impl Translation {
     pub(crate) fn locate(&self, error: String) -> String {
         let is_named = |name: &str| {
             let mut words = error.split(|it: char| !it.is_alphanumeric() && !"-.".contains(it));
-            words.any(|word| word == name)
+            words.any(|word| word.trim_end_matches('.') == name)
         };
-        let flags = self.flags.iter().filter(|it| {
-            is_named(&format!("--{}", it.name))
-                || (it.name == "payload-file" && it.value.iter().any(|it| error.contains(it)))
+        let flags = self.flags.iter().filter(|flag| match (flag.name, flag.value.as_deref()) {
+            ("topic-config", Some(pair)) => pair.split('=').next().is_some_and(is_named),
+            ("payload-file", Some(path)) if error.contains(path) => true,
+            (name, _) => is_named(&format!("--{name}")),
         });
         let properties = self.connection_origins.iter().filter(|(name, _)| is_named(name));
         let origins = flags.map(|it| &*it.origin).chain(properties.map(|(_, it)| &**it));

@@ -105,7 +105,11 @@ impl TopicOptions {
                 let new = response.topics.iter().filter(|it| it.error_code == ErrorCode::NONE);
                 failed.map_or(Ok(new.count()), |it| {
                     let error = Error::kafka(it.error_code, it.error_message.as_ref());
-                    Err(error.context(format!("cannot create topic {:?}", &*it.name)))
+                    let cause = match it.error_code {
+                        ErrorCode::INVALID_REPLICATION_FACTOR => " with this --replication-factor",
+                        _ => "",
+                    };
+                    Err(error.context(format!("cannot create topic {:?}{cause}", &*it.name)))
                 })
             })?;
         }

@@ -186,6 +186,8 @@ fn a_later_error_names_the_lines_of_its_flags_and_properties() {
         ("--linger-ms is wrong", "file.yaml, line 7: commonConfig: linger.ms)"),
         ("bootstrap.servers: no port", "file.yaml, line 6: commonConfig: bootstrap.servers)"),
         ("--linger is wrong", "is wrong"),
+        ("there is no config c.d.", "file.yaml, line 4: topicConfig: c.d)"),
+        ("has a.b=2; --topic-config cannot change it", "file.yaml, line 3: topicConfig: a.b)"),
     ] {
         assert!(translation.locate(error.to_owned()).ends_with(expected), "{error}");
     }

@@ -131,6 +131,13 @@ fn the_files_of_the_openmessaging_benchmark_describe_a_run() {
     assert!(run["workload"]["linger_ms"] == 2 && run["workload"]["idempotence"] == true, "{run}");
     assert_eq!(run["target"]["topic_config"], "retention.ms=60000");
     assert_eq!(run["target"]["omb_files"], "w.yaml, d.yaml");
+    let refused = |more: &str| {
+        bench(dir.path(), &format!("--omb-driver d.yaml --omb-ignore buffer.memory {more}"))
+            .finish()
+    };
+    refused("").fails().says("(see d.yaml, line 1: replicationFactor)");
+    fs::write(dir.path().join("d.yaml"), driver.replace("retention.ms", "redpanda.x")).unwrap();
+    refused("--replication-factor 1").fails().says("(see d.yaml, line 3: topicConfig: redpanda.x)");
 }
 
 /// The nanoseconds of each record in ascending order.
