@@ -481,6 +481,7 @@ impl Router {
 
     #[inline(never)]
     fn background_timer(&self, now: Instant) -> Instant {
+        let report_waits = self.reporter.is_listing_groups() && self.coordinators.delays_report();
         let timers = [
             self.shares.next_timer(now),
             self.coordinators.next_timer(now),
@@ -500,7 +501,7 @@ impl Router {
             self.acceptor.next_timer(),
             self.mover.next_timer(),
             self.scheduler.next_timer(),
-            self.reporter.next_timer(now),
+            self.reporter.next_timer(now).filter(|_| !report_waits),
         ];
         Instant::earliest(timers).unwrap_or(Instant::FAR_FUTURE)
     }

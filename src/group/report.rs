@@ -1,6 +1,7 @@
 //! A coordinator's groups and offsets, for the shard's report.
 
 use base::{Offset, PartitionIndex};
+use metadata::Image;
 use protocol::Str;
 use telemetry::{CommittedOffset, GroupCounters, GroupReport, Groups, Idleness};
 
@@ -42,11 +43,12 @@ impl GroupCoordinator {
     pub fn report(
         &self,
         now_ms: i64,
+        image: &Image,
         position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
     ) -> Option<ReportPosition> {
-        let rest = self.list_groups(now_ms, position, budget, report);
+        let rest = self.list_groups(now_ms, image, position, budget, report);
         if rest.is_none() {
             report.offsets += self.offsets.store().count();
         }
@@ -56,6 +58,7 @@ impl GroupCoordinator {
     fn list_groups(
         &self,
         now_ms: i64,
+        image: &Image,
         mut position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
@@ -77,17 +80,18 @@ impl GroupCoordinator {
             *budget = budget.saturating_sub(visits / VISITS_PER_OFFSET);
             *report.counts.entry((kind, state)).or_default() += 1;
             let place = (idleness, report.listed.len());
-            let group = self.describe(id, (kind, state, members), place, budget, report);
+            let group = self.describe(image, id, (kind, state, members), place, budget, report);
             report.listed.push(group);
             position.last_listed = Some(id.clone());
         }
-        self.count_unlisted(now_ms, position, budget, report)
+        self.count_unlisted(now_ms, image, position, budget, report)
     }
 
     /// Counts the groups beyond the limit. Each takes the place of an idler one.
     fn count_unlisted(
         &self,
         now_ms: i64,
+        image: &Image,
         mut position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
@@ -117,7 +121,7 @@ impl GroupCoordinator {
                 report.idle_groups.remove(&(idlest, place));
                 drop_offsets(report, place);
                 let (summary, mut left) = ((kind, state, members), visits / VISITS_PER_OFFSET);
-                let group = self.describe(id, summary, (idleness, place), &mut left, report);
+                let group = self.describe(image, id, summary, (idleness, place), &mut left, report);
                 (report.listed[place], visits) = (group, left * VISITS_PER_OFFSET);
             }
         }
@@ -138,13 +142,14 @@ impl GroupCoordinator {
     /// The caller lists the group at `index`.
     fn describe(
         &self,
+        image: &Image,
         id: &Str,
         (kind, state, members): Summary,
         (idleness, index): (Idleness, usize),
         budget: &mut usize,
         report: &mut Groups,
     ) -> GroupReport {
-        let offsets = self.report_offsets(id, idleness, budget, report);
+        let offsets = self.report_offsets(image, id, idleness, budget, report);
         *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
         let members = u32::try_from(members).unwrap_or(u32::MAX);
         let group = GroupReport { id: id.clone(), kind, state, members, idleness, offsets };
@@ -181,6 +186,7 @@ impl GroupCoordinator {
 
     fn report_offsets(
         &self,
+        image: &Image,
         id: &str,
         idleness: Idleness,
         budget: &mut usize,
@@ -198,6 +204,8 @@ impl GroupCoordinator {
         let Some(offsets) = self.offsets.store().of(id) else { return Vec::new() };
         make_room(report, false, idleness, offsets.len());
         let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
+        // The offsets of a topic that was deleted while no coordinator ran stay until they expire.
+        let each = each.filter(|(topic, ..)| image.topic_id(topic).is_some());
         let listed = all_or_none(offsets.len(), each, budget, &mut report.offsets_listed);
         report.offsets_omitted += if listed.is_none() { offsets.len() as u64 } else { 0 };
         listed.unwrap_or_default()
@@ -233,7 +241,7 @@ fn drop_offsets(report: &mut Groups, index: usize) {
     }
 }
 
-/// A part of a group's offsets would understate its lag.
+/// A part of a group's offsets would understate its lag. There are at most `count`.
 fn all_or_none<'a>(
     count: usize,
     offsets: impl Iterator<Item = (&'a Str, i32, i64)>,
@@ -243,12 +251,13 @@ fn all_or_none<'a>(
     if *listed + count > OFFSETS_MAX {
         return None;
     }
-    *listed += count;
     *budget = budget.saturating_sub(count);
     let offsets = offsets.map(|(topic, partition, offset)| CommittedOffset {
         topic: topic.clone(),
         partition: PartitionIndex(partition),
         offset: Offset(offset),
     });
-    Some(offsets.collect())
+    let offsets = Vec::from_iter(offsets);
+    *listed += offsets.len();
+    Some(offsets)
 }

@@ -1,7 +1,6 @@
 //! Runs one coordinator on each partition of an internal topic that this shard leads.
 
 use std::collections::VecDeque;
-use std::iter::Zip;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -42,8 +41,8 @@ pub(super) const PART_WORK: usize = 8;
 /// Converts the bytes that a load replays to records.
 const TYPICAL_RECORD_BYTES: usize = 100;
 
-/// The parts of a request that have not been dispatched, with their tickets.
-type Parts<R> = Zip<IntoIter<Token>, IntoIter<CoordinatorRequest<R>>>;
+/// A part of a request that has not been dispatched, with its deadline and its ticket.
+type Part<R> = (Instant, Token, CoordinatorRequest<R>);
 
 /// A state machine that a [`CoordinatorHost`] can run.
 pub(super) trait Hosted: StateMachine<Metadata = Image> {
@@ -86,10 +85,10 @@ pub(super) struct CoordinatorHost<M: Hosted> {
     away: SortedMap<PartitionKey, Away<M>>,
     router: Router<M::Response>,
     held: SortedSet<PartitionKey>,
-    /// Requests for partitions that are held, away or opening, with their deadlines, oldest first.
-    waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
-    /// Requests that were too large for one turn. They take turns, and the router bounds them.
-    backlog: VecDeque<Parts<M::Request>>,
+    /// Requests for partitions that are held, away or opening, in the order of their dispatch.
+    waiting: VecDeque<Part<M::Request>>,
+    /// Lists that were too long for one turn. They take turns, and the router bounds them.
+    backlog: VecDeque<IntoIter<Part<M::Request>>>,
     tuning: Tuning,
     timers: Timers<PartitionKey>,
     /// The partitions whose coordinators had input since the last flush.
@@ -170,6 +169,10 @@ impl<M: Hosted> CoordinatorHost<M> {
         self.tuning
     }
 
+    pub(super) fn image(&self) -> &Image {
+        &self.image
+    }
+
     pub(super) fn pending_requests(&self) -> usize {
         self.router.pending()
     }
@@ -224,15 +227,18 @@ impl<M: Hosted> CoordinatorHost<M> {
         let Some(request) = self.router.admit(requester, parts.len()) else {
             return self.refuse(requester, parts);
         };
+        let deadline = now.mono + WAIT_TIMEOUT;
         if parts.len() == 1
             && let Some(part) = parts.pop()
         {
             let ticket = self.router.ticket(request, 0);
-            self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
+            self.dispatch(now, logs, (deadline, ticket, part));
             return;
         }
-        let tickets = Vec::from_iter((0..parts.len()).map(|it| self.router.ticket(request, it)));
-        self.dispatch_parts(now, logs, tickets.into_iter().zip(std::mem::take(parts)));
+        let parts = std::mem::take(parts).into_iter().enumerate();
+        let parts = parts.map(|(index, part)| (deadline, self.router.ticket(request, index), part));
+        let parts = Vec::from_iter(parts);
+        self.dispatch_parts(now, logs, parts.into_iter());
     }
 
     /// Replies to a request for which there is no room, with an error that clients retry.
@@ -343,10 +349,11 @@ impl<M: Hosted> CoordinatorHost<M> {
     /// When the host needs its next turn; `now` if it has unflushed work.
     #[inline]
     pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        // A report can hold back a departure until the coordinators that are away have returned.
         if !(self.dirty.is_empty()
             && self.outputs.is_empty()
             && self.backlog.is_empty()
-            && self.departing.is_empty())
+            && (self.departing.is_empty() || self.is_any_away()))
         {
             return Some(now);
         }
@@ -373,10 +380,8 @@ impl<M: Hosted> CoordinatorHost<M> {
         if let Some(parts) = self.backlog.pop_front() {
             self.dispatch_parts(now, logs, parts);
         }
-        while let Some((deadline, ticket, part)) =
-            self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
-        {
-            self.dispatch(now, logs, deadline, ticket, part);
+        while let Some(part) = self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now.mono) {
+            self.dispatch(now, logs, part);
         }
     }
 
@@ -446,12 +451,17 @@ impl<M: Hosted> CoordinatorHost<M> {
         self.dispatch_waiting(now, logs, key);
     }
 
-    fn dispatch_parts(&mut self, now: Now, logs: &impl Logs, mut parts: Parts<M::Request>) {
+    fn dispatch_parts(
+        &mut self,
+        now: Now,
+        logs: &impl Logs,
+        mut parts: IntoIter<Part<M::Request>>,
+    ) {
         let mut work = 0;
         while work < WORK_PER_TURN.count(self.tuning)
-            && let Some((ticket, part)) = parts.next()
+            && let Some(part) = parts.next()
         {
-            work += PART_WORK + self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
+            work += PART_WORK + self.dispatch(now, logs, part);
         }
         if parts.len() > 0 {
             self.backlog.push_back(parts);
@@ -463,9 +473,7 @@ impl<M: Hosted> CoordinatorHost<M> {
         &mut self,
         now: Now,
         logs: &impl Logs,
-        deadline: Instant,
-        ticket: Token,
-        part: CoordinatorRequest<M::Request>,
+        (deadline, ticket, part): Part<M::Request>,
     ) -> usize {
         let is_held = self.held.contains(&part.key) || self.away.contains_key(&part.key);
         let error = if !is_held && let Some(instance) = self.touch(part.key) {
@@ -515,13 +523,10 @@ impl<M: Hosted> CoordinatorHost<M> {
     }
 
     fn dispatch_waiting(&mut self, now: Now, logs: &impl Logs, key: PartitionKey) {
-        for (deadline, ticket, part) in std::mem::take(&mut self.waiting) {
-            if part.key == key {
-                self.dispatch(now, logs, deadline, ticket, part);
-            } else {
-                self.waiting.push_back((deadline, ticket, part));
-            }
-        }
+        let (parts, others): (Vec<_>, _) =
+            self.waiting.drain(..).partition(|(.., part)| part.key == key);
+        self.waiting.extend(others);
+        self.dispatch_parts(now, logs, parts.into_iter());
     }
 
     fn unload(&mut self, now: Now, key: PartitionKey) {

@@ -118,6 +118,11 @@ impl Coordinators {
             + self.verifier.pending_requests()
     }
 
+    /// Whether [`Self::report_groups`] makes no progress until [`Self::on_computed`].
+    pub fn delays_report(&self) -> bool {
+        self.groups.is_any_away()
+    }
+
     /// Adds a slice of the groups to a report. Returns where to continue, if any are left.
     pub fn report_groups(
         &self,
@@ -125,11 +130,11 @@ impl Coordinators {
         from: GroupCursor,
         report: &mut Groups,
     ) -> Option<GroupCursor> {
-        if self.groups.is_any_away() {
+        if self.delays_report() {
             return Some(from);
         }
         report_slice(&self.groups, from, |it, position, budget| {
-            it.report(now_ms, position, budget, report)
+            it.report(now_ms, self.groups.image(), position, budget, report)
         })
     }
 

@@ -448,6 +448,35 @@ fn requests_and_commits_wait_in_order_for_a_coordinator_on_a_helper_thread() {
 }
 
 #[test]
+fn the_requests_that_have_waited_for_a_coordinator_take_several_turns() {
+    let host = CoordinatorHost::new(0, Random::new(1), 1 << 16, io_api::Tuning::DEFAULT);
+    let mut fixture = Fixture { host, ..Fixture::new() };
+    fixture.host.hold(KEY);
+    let per_turn = WORK_PER_TURN.default_count() / PART_WORK;
+    (0..10 * per_turn).for_each(|_| fixture.request(&[KEY]));
+    fixture.host.release(fixture.now, &fixture.log, KEY);
+    fixture.end_turn();
+    for turn in 1..10 {
+        assert_eq!(fixture.replies.len(), turn * per_turn);
+        fixture.run_timer();
+    }
+    assert_eq!((fixture.host.pending_requests(), fixture.now.mono), (0, Instant::ZERO));
+}
+
+#[test]
+fn a_departure_that_is_held_back_needs_no_turn_while_another_coordinator_is_away() {
+    let mut fixture = Fixture::with_step_size(1 << 20);
+    fixture.elect(Counter::TOPIC, 1);
+    let name = TopicPartition { topic: Counter::TOPIC.into(), partition: OTHER.partition };
+    let event = PartitionEvent::Elected { name, epoch: LeaderEpoch(1) };
+    fixture.host.on_partition_event(fixture.now, &mut fixture.log, OTHER, &event);
+    fixture.request(&[KEY, OTHER]);
+    let is_due = |it: &Fixture| it.host.next_timer(it.now.mono) == Some(it.now.mono);
+    fixture.compute(|it| assert!(!is_due(it)));
+    assert!(is_due(&fixture));
+}
+
+#[test]
 fn a_coordinator_that_is_replaced_while_it_is_on_a_helper_thread_appends_nothing() {
     let mut fixture = Fixture::with_step_size(1 << 20);
     fixture.elect(Counter::TOPIC, 1);

@@ -10,6 +10,7 @@ pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Group
     while let Some(from) = position {
         position = world.coordinator.machine().report(
             world.now().wall_ms,
+            &world.image,
             from,
             &mut { budget },
             &mut groups,
@@ -49,6 +50,16 @@ fn slices_give_the_same_groups_as_one_pass() {
     });
     let expected = ["a classic Empty 0 [5, 7]", "b classic Stable 1 []", "c classic Empty 0 [9]"];
     assert_eq!(rows.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn the_offsets_of_a_topic_that_was_deleted_before_the_load_are_not_listed() {
+    let mut world = three_groups();
+    world.publish_topic_deletion();
+    world.coordinator = world.reloaded();
+    let (groups, _) = report(&world, usize::MAX, Groups::default());
+    let listed: Vec<_> = groups.listed.iter().map(|group| group.offsets.len()).collect();
+    assert_eq!((listed, groups.offsets_listed, groups.offsets), (vec![0, 0, 0], 0, 3));
 }
 
 #[test]
