@@ -14,6 +14,8 @@ const TREE_LEVEL_MIN: i32 = 13;
 const BOUNDED_SEARCH_LEVEL_MIN: i32 = 15;
 /// Higher levels add larger tables and longer searches, which gain nothing on a usual batch.
 const LEVEL_MAX: i32 = 19;
+/// Up to this size, libzstd has parameters that trade time for a ratio that hardly improves.
+const SMALL_FRAME_BYTES_MAX: usize = 16 << 10;
 /// The format's largest block.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 /// Each block has its own entropy tables, so smaller ones would cost more of the ratio.
@@ -136,6 +138,14 @@ fn configure(context: &mut CCtx<'_>, level: i32, frame_bytes: Option<usize>) {
     if level > BOUNDED_SEARCH_LEVEL_MIN {
         // The strongest strategy differs from this one in compressing the first block twice.
         set(CParameter::Strategy(Strategy::ZSTD_btultra));
+    }
+    if level == zstd::DEFAULT_COMPRESSION_LEVEL
+        && frame_bytes.is_some_and(|bytes| bytes <= SMALL_FRAME_BYTES_MAX)
+    {
+        // The shortest match of larger frames and of Kafka, and tables that the frame can fill.
+        set(CParameter::MinMatch(5));
+        set(CParameter::HashLog(14));
+        set(CParameter::ChainLog(13));
     }
     match frame_bytes {
         // Declaring a larger size would keep `zstandard::Decoder` from reusing its context.
