@@ -1,4 +1,4 @@
-//! An idempotent producer whose batches have one record.
+//! An idempotent producer whose batches have one record by default.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -19,6 +19,8 @@ pub(super) struct Producer {
     topic: Topic,
     identity: (ProducerId, ProducerEpoch),
     value: Vec<u8>,
+    compression: Compression,
+    batch_records: i32,
     /// By partition: the offset of its first record, and its next sequence.
     positions: Vec<(i64, i32)>,
 }
@@ -34,18 +36,24 @@ impl Producer {
         })?;
         let (_, ends) = testbed.cluster.await_leaders(&topic.name)?;
         let positions = ends.into_iter().map(|end| (end, 0)).collect();
-        Ok(Self { client, topic, identity, value: vec![0; bytes], positions })
+        let (value, compression) = (vec![0; bytes], Compression::None);
+        Ok(Self { client, topic, identity, value, compression, batch_records: 1, positions })
     }
 
-    /// Sends one request with a record for each of these partitions, and checks their offsets.
+    pub(super) fn with_batches(self, compression: Compression, batch_records: i32) -> Self {
+        Self { compression, batch_records, ..self }
+    }
+
+    /// Sends one request with a batch for each of these partitions, and checks their offsets.
     pub(super) fn send(&mut self, partitions: &[i32]) -> Result<(), String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
         let (timestamp, (id, epoch)) = (now.as_millis() as i64, self.identity);
         let data_of = |&index: &i32| {
             let (_, sequence) = self.positions[index as usize];
             let mut batch =
-                BatchBuilder::new(Offset(0), Compression::None).producer(id, epoch, sequence);
-            batch.append(&NewRecord { timestamp, value: Some(&self.value), ..Default::default() });
+                BatchBuilder::new(Offset(0), self.compression).producer(id, epoch, sequence);
+            let record = NewRecord { timestamp, value: Some(&self.value), ..Default::default() };
+            (0..self.batch_records).for_each(|_| batch.append(&record));
             let records = Some(Records::Bytes(batch.build().bytes().clone()));
             PartitionProduceData { index, records, ..Default::default() }
         };
@@ -62,7 +70,7 @@ impl Producer {
             if result.base_offset != *first_offset + i64::from(*sequence) {
                 return Err(format!("record {sequence} got the offset {}", result.base_offset));
             }
-            *sequence += 1;
+            *sequence += self.batch_records;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use admin_client::{ClientAdmin, SessionAdmin, Topic};
 use base::Random;
 use clap::ValueEnum;
 use client::{Client, Fetched, succeeded};
+use records::Codec;
 
 use super::producer::Producer;
 use super::{ROLES, wide};
@@ -17,6 +18,7 @@ use crate::suite::members::{Activity, Members};
 use crate::suite::testbed::Testbed;
 
 const RECORD_BYTES: usize = 100;
+const GZIP_BATCH_RECORDS: i32 = 100;
 const SMALL_BATCH_RECORD_BYTES: usize = 500;
 const SMALL_BATCHES_PER_REQUEST: usize = 25;
 /// The length of the fetched log: about half of an index interval.
@@ -28,6 +30,8 @@ const SETTLING_TIME: Duration = Duration::from_millis(1_500);
 pub(crate) enum Request {
     /// One record of 100 bytes from an idempotent producer, with `acks=all`.
     Produce,
+    /// As `produce`, with 100 such records in a gzip batch.
+    GzipProduce,
     /// The last record of a log, in a consumer's fetch session.
     Fetch,
     /// One offset from a member of a consumer group.
@@ -66,7 +70,8 @@ impl Request {
 
     /// Whether it lists many partitions, and is counted per partition.
     pub(super) fn is_wide(self) -> bool {
-        !matches!(self, Self::Produce | Self::Fetch | Self::Commit | Self::Heartbeat)
+        use Request::{Commit, Fetch, GzipProduce, Heartbeat, Produce};
+        !matches!(self, Produce | GzipProduce | Fetch | Commit | Heartbeat)
     }
 
     /// Whether it appends to so many logs that its cost depends on the time between two requests.
@@ -88,7 +93,7 @@ impl Request {
         match self {
             Self::WideProduce | Self::ShardedProduce => 15,
             Self::SmallBatches => 40,
-            Self::SpreadProduce => 5,
+            Self::SpreadProduce | Self::GzipProduce => 5,
             _ if self.is_wide() => 2,
             _ => 1,
         }
@@ -102,6 +107,11 @@ impl Request {
         };
         match self {
             Self::Produce | Self::WideProduce | Self::ShardedProduce => producer(testbed, topic),
+            Self::GzipProduce => {
+                let producer = Producer::new(testbed, topic, RECORD_BYTES)?;
+                let mut producer = producer.with_batches(Codec::Gzip.into(), GZIP_BATCH_RECORDS);
+                Ok(Box::new(move || producer.send(&[0])))
+            }
             Self::SpreadProduce => {
                 let mut produce = producer(testbed, topic)?;
                 produce()?;
