@@ -344,7 +344,8 @@ fn is_in_doubt(log: &Log, offset: Offset) -> bool {
 }
 
 /// Whether a consumer reads a topic that this shard's metadata lacks. It can be deleted while the
-/// fetch waits, or on its way from the home shard.
+/// fetch waits, or on its way from the home shard. A topic that this shard has yet to learn of gets
+/// the same error, as on a Kafka broker whose metadata lags, and clients retry it.
 #[cold]
 fn is_unknown(cx: &Context<'_>, mode: &FetchMode, part: &FetchPartition) -> bool {
     mode.is_consumer() && cx.image.is_some_and(|image| image.topic(part.key.topic).is_none())
