@@ -32,6 +32,10 @@ impl Algorithms {
         let side = if side == Side::Server { "server" } else { "client" };
         #[allow(deprecated, reason = "ring has no post-quantum key exchange; see docs/tls.md")]
         let mut provider = ring::default_provider();
+        #[cfg(target_arch = "x86_64")]
+        if crate::avx512::is_available() {
+            crate::avx512::replace_suites(&mut provider.cipher_suites);
+        }
         let suites = match get(properties, SUITES) {
             Some(names) => (SUITES.to_owned(), Some(names)),
             None => option(&format!("jdk.tls.{side}.cipherSuites")),

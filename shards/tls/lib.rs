@@ -8,6 +8,8 @@
 #![deny(clippy::indexing_slicing)]
 
 mod algorithms;
+#[cfg(target_arch = "x86_64")]
+mod avx512;
 mod certificate;
 mod context;
 mod disabled;
