@@ -12,14 +12,11 @@ use shard_messages::DiskSpace;
 /// The journal is used once this number of logs wait at the same time.
 pub const JOURNALED_LOGS_MIN: Tunable = Tunable::new("journaled logs", 1, CROWD_LOGS as u32);
 pub(crate) const CROWD_LOGS: usize = 4;
-/// A choice for or against the journal, or for an interval between rounds, holds for this time.
+/// A choice for or against the journal holds for this time.
 pub(crate) const CHOICE_PERIOD: Duration = Duration::from_secs(1);
 /// The least time between rounds while the CPUs are saturated. Each round causes thread switches
 /// and acknowledgements, which then delay the records more than waiting for a larger round does.
 pub(crate) const SATURATED_ROUND_INTERVAL: Duration = Duration::from_millis(5);
-/// A round that takes this long shows a saturated disk. The same interval then applies, because
-/// rounds without a pause would use up the operations that the disk needs to catch up.
-pub(crate) const SLOW_ROUND: Duration = Duration::from_millis(20);
 /// Logs of all shards that sync their segments at a time to free the journal.
 const RELEASING_LOGS_MAX: Tunable = Tunable::new("releasing logs", 1, 32);
 /// The ring grows until a lap takes this long for each log that depends on it. A log is synced
@@ -44,7 +41,6 @@ pub(crate) struct Rounds {
     postponed_by: Option<ShardId>,
     /// The head of the journal when a log last began a sync to free it.
     released_at: u64,
-    slow_until: Instant,
     crowded_until: Instant,
     /// The journal is not used until this time, because the disk has refused a write.
     refused_until: Instant,
@@ -130,7 +126,6 @@ impl Rounds {
             outcomes: Outcomes::default(),
             postponed_by: None,
             released_at: 0,
-            slow_until: Instant::ZERO,
             crowded_until: Instant::ZERO,
             refused_until: Instant::ZERO,
             is_closed: false,
@@ -188,8 +183,7 @@ impl Rounds {
         let mut duties = Duties { releaser: self.next_releaser(caller), ..Duties::default() };
         if self.journal.can_write() {
             let due_at = self.started_at.map(|at| at + SATURATED_ROUND_INTERVAL);
-            let is_saturated = caller.is_cpu_saturated || caller.now < self.slow_until;
-            if !is_saturated || due_at.is_none_or(|at| at <= caller.now) {
+            if !caller.is_cpu_saturated || due_at.is_none_or(|at| at <= caller.now) {
                 duties.effect = self.start_round(caller.now);
             } else if *self.postponed_by.get_or_insert(caller.shard) == caller.shard {
                 duties.postponed_until = due_at;
@@ -219,11 +213,6 @@ impl Rounds {
                 self.fail();
                 return result;
             }
-        }
-        if self.outcomes.ended < self.started
-            && self.started_at.is_some_and(|at| at + SLOW_ROUND <= now)
-        {
-            self.slow_until = now + CHOICE_PERIOD;
         }
         self.outcomes.ended = self.started;
         for (shard, member) in (0..).map(ShardId).zip(&mut self.members) {

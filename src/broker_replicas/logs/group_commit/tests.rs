@@ -8,7 +8,7 @@ use io_api::FileEffect;
 use shard_messages::DiskSpace;
 
 use super::*;
-use crate::budgets::rounds::{CHOICE_PERIOD, SATURATED_ROUND_INTERVAL, SLOW_ROUND};
+use crate::budgets::rounds::{CHOICE_PERIOD, SATURATED_ROUND_INTERVAL};
 use crate::logs::Batches;
 use crate::logs::testing::{TestLogs, batch, config, stamped};
 
@@ -143,24 +143,6 @@ fn rounds_keep_a_distance_while_the_cpus_are_saturated() {
     assert_eq!(deadline, Some(due_at + SATURATED_CONFIRMATION_WAIT));
     assert_eq!(test.finish(), syncs(1, 0, 1));
     assert_eq!(test.logs.manager.group_commit().next_timer(), None);
-}
-
-#[test]
-fn rounds_keep_a_distance_for_a_while_after_a_slow_one() {
-    let mut test = Test::warm(20);
-    test.write(10);
-    let ended_at = test.logs.shard.now.mono + SLOW_ROUND;
-    test.logs.shard.now.mono = ended_at;
-    test.finish();
-    test.commit(10);
-    test.write(10);
-    let timer = test.logs.manager.group_commit().next_timer();
-    assert_eq!(timer, Some(ended_at + SATURATED_ROUND_INTERVAL));
-    test.logs.shard.now.mono = ended_at + SATURATED_ROUND_INTERVAL;
-    test.step();
-    test.finish();
-    test.logs.shard.now.mono = ended_at + CHOICE_PERIOD;
-    (0..2).for_each(|_| assert_eq!(test.commit(10), syncs(1, 0, 1)));
 }
 
 #[test]
