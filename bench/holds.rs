@@ -49,7 +49,12 @@ macro_rules! set {
     };
 }
 
+/// Sends a request with the fields of `set!`. After `=>` comes the error that it must get.
 macro_rules! measure {
+    ($sweep:ident, $request:ident $version:literal { $($fields:tt)* } => $error:ident) => {{
+        $sweep.expected_error = Some(ErrorCode::$error);
+        measure!($sweep, $request $version { $($fields)* });
+    }};
     ($sweep:ident, $request:ident $version:literal { $($fields:tt)* }) => {{
         let request = &mut $request::default();
         set!(request, $($fields)*);
@@ -197,7 +202,7 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     measure!(sweep, OffsetFetchRequest 8 { groups[it in &groups] { group_id = it.clone(); } });
     measure!(sweep, FindCoordinatorRequest 4 { coordinator_keys = groups.clone(); });
     measure!(sweep, DescribeGroupsRequest 5 { groups = groups.clone(); });
-    subscribe(sweep, topics)?;
+    subscribe(sweep, topics, None)?;
     measure!(sweep, ConsumerGroupDescribeRequest 1 { group_ids = vec!["c".into()]; });
     measure!(sweep, ConsumerGroupHeartbeatRequest 1 {
         group_id = "r".into(); member_id = "m".into(); rebalance_timeout_ms = 60_000;
@@ -233,9 +238,15 @@ fn classic_group(sweep: &mut Sweep<'_>, members: &[Str]) -> Result<(), String> {
 }
 
 /// The APIs of the share coordinator, which only brokers use.
-fn share_state(sweep: &mut Sweep<'_>, topics: &[Uuid], all: &[i32]) -> Result<(), String> {
+fn share_state(
+    sweep: &mut Sweep<'_>,
+    topics: &[Uuid],
+    all: &[i32],
+    error: Option<ErrorCode>,
+) -> Result<(), String> {
     macro_rules! measure_state {
         ($($request:ident),*) => {$(
+            sweep.expected_error = error;
             measure!(sweep, $request 0 { group_id = "state".into(); topics[id in topics] {
                 topic_id = *id; partitions[it in all] { partition = *it; }
             } });
@@ -286,14 +297,20 @@ fn share_groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     measure!(sweep, DeleteShareGroupOffsetsRequest 0 {
         group_id = "s".into(); topics[it in topics] { topic_name = it.clone(); }
     });
-    share_state(sweep, ids, &Vec::from_iter(all()))
+    share_state(sweep, ids, &Vec::from_iter(all()), None)
 }
 
-fn subscribe(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
+fn subscribe(
+    sweep: &mut Sweep<'_>,
+    topics: &[Str],
+    error: Option<ErrorCode>,
+) -> Result<(), String> {
+    sweep.expected_error = error;
     measure!(sweep, ConsumerGroupHeartbeatRequest 1 {
         group_id = "c".into(); member_id = "m".into(); rebalance_timeout_ms = 60_000;
         subscribed_topic_names = Some(topics.to_vec()); topic_partitions = Some(Vec::new());
     });
+    sweep.expected_error = error;
     measure!(sweep, ShareGroupHeartbeatRequest 1 {
         group_id = "s".into(); member_id = "m".into();
         subscribed_topic_names = Some(topics.to_vec());

@@ -5,6 +5,7 @@ use ::metadata::{Image, ResourceType};
 use base::{CompactSort, Duration, ShardId};
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
+use broker_shard::handlers::exchange::offload::free;
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
@@ -172,6 +173,7 @@ fn handle<R: AlterRequest>(
 ) -> Result<(), Refusal> {
     let request: R = frame.body()?;
     if !request.has_local_resource() {
+        free(exchange, frame.decoded_elements(), request);
         return forwarded::handle(exchange, frame);
     }
     let pending = request.split(exchange, frame);

@@ -7,9 +7,12 @@ use broker_replicas::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::{self, Audit};
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::exchange::{Continuation, Exchange, ReplyTo};
+use broker_shard::handlers::stages::{map_in_slices, visit_in_slices};
 use commitlog::future_directory_name;
 use network::{RequestError, descriptor};
+use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -24,6 +27,9 @@ const SHORT_NAME_BYTES: usize = 200;
 /// The index of the target directory, or why it cannot be used.
 type Target = Result<u16, ErrorCode>;
 
+/// A replica with its target.
+type Requested = (Str, i32, Target);
+
 #[derive(Debug)]
 struct AlterReplicaLogDirs {
     /// The result of each replica, until its owner replaces it.
@@ -31,6 +37,21 @@ struct AlterReplicaLogDirs {
     /// The position in `results` of each move that was sent.
     rows: Vec<(usize, usize)>,
     outstanding: usize,
+}
+
+struct Plan {
+    waiting: AlterReplicaLogDirs,
+    moves: Vec<ReplicaMove>,
+    /// The moves of replicas that do not exist yet.
+    unowned: usize,
+}
+
+impl Plan {
+    fn new(replicas: usize) -> Self {
+        let results = Vec::with_capacity(replicas);
+        let waiting = AlterReplicaLogDirs { results, rows: Vec::new(), outstanding: 0 };
+        Self { waiting, moves: Vec::new(), unowned: 0 }
+    }
 }
 
 pub(crate) const API: Api = Api {
@@ -43,33 +64,86 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: AlterReplicaLogDirsRequest = frame.body()?;
-    // As in Kafka, a replica that is named twice goes where it is named last.
-    let mut targets: SortedMap<Str, SortedMap<i32, Target>> = SortedMap::new();
-    for directory in request.dirs {
-        let target = target_of(exchange, &directory.path);
-        for topic in directory.topics {
-            let replicas = topic.partitions.into_iter().map(|partition| (partition, target));
-            targets.entry(topic.name).or_default().extend(replicas);
+    let elements = frame.decoded_elements();
+    let resolve = |exchange: &mut Exchange<'_>, directory: AlterReplicaLogDir| {
+        (target_of(exchange, &directory.path), directory.topics)
+    };
+    map_in_slices(exchange, request.dirs, resolve, move |exchange, directories| {
+        compute(
+            exchange,
+            elements,
+            |_| replicas(directories),
+            |exchange, replicas| {
+                let count = replicas.len();
+                visit_in_slices(
+                    exchange,
+                    replicas.into_iter(),
+                    Plan::new(count),
+                    add_replica,
+                    start,
+                );
+            },
+        );
+    });
+    Ok(())
+}
+
+/// Sorts the replicas. As in Kafka, one that is named twice goes where it is named last.
+fn replicas(directories: Vec<(Target, Vec<AlterReplicaLogDirTopic>)>) -> Vec<Requested> {
+    let mut targets = SortedMap::new();
+    for (target, topics) in directories {
+        for topic in topics {
+            targets.extend(topic.partitions.iter().map(|it| ((topic.name.clone(), *it), target)));
         }
     }
-    let outstanding = usize::from(exchange.cx.setup.data_shards);
-    let mut waiting = AlterReplicaLogDirs { results: Vec::new(), rows: Vec::new(), outstanding };
-    let moves = waiting.plan(exchange, targets);
+    targets.into_iter().map(|((topic, index), target)| (topic, index, target)).collect()
+}
+
+/// Adds the default result and the move. Replicas that do not exist yet are limited to the number
+/// that a shard remembers.
+fn add_replica(
+    exchange: &mut Exchange<'_>,
+    plan: &mut Plan,
+    (topic_name, index, target): Requested,
+) {
+    let (error_code, part) = outcome(exchange, &Arc::from(&*topic_name), index, target);
+    let is_owned = part.as_ref().is_some_and(|part| part.owned.is_some());
+    let may_exist =
+        is_valid_name(&topic_name) && index >= 0 && (is_owned || plan.unowned < PREFERRED_DIRS_MAX);
+    let AlterReplicaLogDirs { results, rows, .. } = &mut plan.waiting;
+    if results.last().is_none_or(|it| it.topic_name != topic_name) {
+        results.push(AlterReplicaLogDirTopicResult { topic_name, ..Default::default() });
+    }
+    let topic = results.len() - 1;
+    let partitions = &mut results[topic].partitions;
+    if let Some(part) = part.filter(|_| may_exist) {
+        plan.unowned += usize::from(!is_owned);
+        plan.moves.push(part);
+        rows.push((topic, partitions.len()));
+    }
+    partitions.push(AlterReplicaLogDirPartitionResult {
+        partition_index: index,
+        error_code,
+        ..Default::default()
+    });
+}
+
+fn start(exchange: &mut Exchange<'_>, Plan { mut waiting, moves, .. }: Plan) {
     if moves.is_empty() {
-        waiting.respond(exchange);
-        return Ok(());
+        return waiting.respond(exchange);
     }
     let changes = moves.iter().map(|it| {
         let path = &exchange.cx.setup.log_directories[usize::from(it.directory)].path;
         format!("move {} to {}", it.partition, path.display())
     });
     audit::log(exchange, changes);
+    let shards = exchange.cx.setup.data_shards;
+    waiting.outstanding = usize::from(shards);
     exchange.wait(Box::new(waiting));
     let moves: Arc<[ReplicaMove]> = moves.into();
-    for to in (0..outstanding).map(|to| ShardId(u16::try_from(to).expect("shards are few"))) {
+    for to in (0..shards).map(ShardId) {
         exchange.send::<AlterReplicaLogDirs>(to, Arc::clone(&moves));
     }
-    Ok(())
 }
 
 fn target_of(exchange: &Exchange<'_>, path: &str) -> Target {
@@ -107,41 +181,6 @@ impl Continuation for AlterReplicaLogDirs {
 }
 
 impl AlterReplicaLogDirs {
-    /// Fills in the default results and returns the moves to send. Replicas that do not exist yet
-    /// are limited to the number that a shard remembers.
-    fn plan(
-        &mut self,
-        exchange: &Exchange<'_>,
-        targets: SortedMap<Str, SortedMap<i32, Target>>,
-    ) -> Vec<ReplicaMove> {
-        let mut moves = Vec::new();
-        let mut unowned = 0;
-        for (topic_name, replicas) in targets {
-            let (name, is_valid) = (Arc::from(&*topic_name), is_valid_name(&topic_name));
-            let mut partitions = Vec::with_capacity(replicas.len());
-            for (index, target) in replicas {
-                let (error_code, part) = outcome(exchange, &name, index, target);
-                let is_owned = part.as_ref().is_some_and(|part| part.owned.is_some());
-                let may_exist =
-                    is_valid && index >= 0 && (is_owned || unowned < PREFERRED_DIRS_MAX);
-                if let Some(part) = part.filter(|_| may_exist) {
-                    unowned += usize::from(!is_owned);
-                    moves.push(part);
-                    self.rows.push((self.results.len(), partitions.len()));
-                }
-                partitions.push(AlterReplicaLogDirPartitionResult {
-                    partition_index: index,
-                    error_code,
-                    ..Default::default()
-                });
-            }
-            let result =
-                AlterReplicaLogDirTopicResult { topic_name, partitions, ..Default::default() };
-            self.results.push(result);
-        }
-        moves
-    }
-
     fn respond(self, exchange: &mut Exchange<'_>) {
         let response = AlterReplicaLogDirsResponse { results: self.results, ..Default::default() };
         exchange.respond::<AlterReplicaLogDirsRequest>(response);

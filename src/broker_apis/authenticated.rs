@@ -12,6 +12,6 @@ pub(crate) const AUTHENTICATE: Api =
     Api { audit: Audit::Exempt, descriptor: apis::SASL_AUTHENTICATE, handle };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
-    exchange.respond_encoded(apis::unexpected_sasl_request(frame));
+    exchange.refuse(frame, apis::unexpected_sasl_request);
     Ok(())
 }

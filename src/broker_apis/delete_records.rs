@@ -1,7 +1,5 @@
 //! DeleteRecords: each partition's owner moves its log start offset.
 
-use std::sync::Arc;
-
 use ::metadata::Image;
 use acl::Access;
 use acl::Operation::Delete;
@@ -9,15 +7,16 @@ use acl::Resource::Topic;
 use base::{NodeId, Offset, PartitionIndex};
 use broker_replicas::topics::is_internal;
 use broker_shard::handlers::apis::{Api, Refusal};
-use broker_shard::handlers::audit::{self, Audit};
+use broker_shard::handlers::audit::{self, Audit, ChangeLog};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out_topics;
+use broker_shard::handlers::stages::map_in_slices;
 use config::policy::Action;
 use network::{RequestError, descriptor};
-use protocol::delete_records_request::DeleteRecordsTopic;
+use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
-use protocol::{ApiKey, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
+use protocol::{DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame, Str};
 use shard_messages::DeleteRecords;
 
 pub(crate) const API: Api = Api {
@@ -28,50 +27,56 @@ pub(crate) const API: Api = Api {
     handle,
 };
 
-type Checked = (Result<(), ErrorCode>, DeleteRecordsTopic);
+/// What the audit log says about a topic, unless the request is refused for it.
+#[derive(Clone, Copy, PartialEq)]
+enum Trim {
+    Administrative,
+    /// Kafka Streams trims its repartition topics twice a minute.
+    Routine {
+        is_notable: bool,
+    },
+}
+
+type Checked = ((Str, Result<Trim, ErrorCode>), Vec<DeleteRecordsPartition>);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
-    let request: DeleteRecordsRequest = frame.body()?;
-    let topics = request.topics.into_iter().map(|topic| (check(exchange, &topic.name), topic));
-    let topics = Vec::from_iter(topics);
-    let view = exchange.cx.view.expect("there is an image before there are connections");
-    let (image, node) = (Arc::clone(&view.image), exchange.cx.setup.node);
-    let mut routine = Vec::from_iter(allowed(&topics).filter(|it| is_routine(it)));
-    routine.retain(|it| audit::is_notable(exchange, &*it.name));
-    audit::log_possible(exchange, routine.into_iter().flat_map(|it| changes(&image, node, it)));
-    let caller = exchange.caller();
-    let log = move |_: Access<'_>| {
-        let others = allowed(&topics).filter(|it| !is_routine(it));
-        acl::log_changes(
-            &caller,
-            ApiKey::DeleteRecords,
-            &mut others.flat_map(|it| changes(&image, node, it)),
-        );
-        topics
+    let DeleteRecordsRequest { topics, timeout_ms, .. } = frame.body()?;
+    let elements = frame.decoded_elements();
+    let check = |exchange: &mut Exchange<'_>, topic: DeleteRecordsTopic| {
+        let verdict = check(exchange, &topic.name).map(|()| classify(exchange, &topic.name));
+        ((topic.name, verdict), topic.partitions)
     };
-    compute(exchange, frame.decoded_elements(), log, move |exchange, topics| {
-        exchange.set_timeout(request.timeout_ms, true);
-        delete(exchange, topics);
+    map_in_slices(exchange, topics, check, move |exchange, topics| {
+        let (image, node) = (exchange.shared_image(), exchange.cx.setup.node);
+        let notable = Trim::Routine { is_notable: true };
+        audit::log_possible(exchange, changes(&image, node, &topics, notable));
+        let log = ChangeLog::new(exchange);
+        let log = move |_: Access<'_>| {
+            log.log(changes(&image, node, &topics, Trim::Administrative));
+            topics
+        };
+        compute(exchange, elements, log, move |exchange, topics| {
+            exchange.set_timeout(timeout_ms, true);
+            delete(exchange, topics);
+        });
     });
     Ok(())
 }
 
-fn allowed(topics: &[Checked]) -> impl Iterator<Item = &DeleteRecordsTopic> {
-    topics.iter().filter(|(verdict, _)| verdict.is_ok()).map(|(_, topic)| topic)
-}
-
-/// Kafka Streams trims its repartition topics twice a minute.
-fn is_routine(topic: &DeleteRecordsTopic) -> bool {
-    topic.name.ends_with("-repartition")
+fn classify(exchange: &mut Exchange<'_>, topic: &str) -> Trim {
+    if !topic.ends_with("-repartition") || audit::is_from_tool(exchange) {
+        return Trim::Administrative;
+    }
+    Trim::Routine { is_notable: audit::is_notable(exchange, topic) }
 }
 
 fn delete(exchange: &mut Exchange<'_>, topics: Vec<Checked>) {
     fan_out_topics(
         exchange,
-        topics.into_iter().map(|(verdict, topic)| ((topic.name, verdict), topic.partitions)),
+        topics,
         |locate, (topic, verdict), partition| {
             let index = PartitionIndex(partition.partition_index);
-            let route = verdict.and_then(|()| locate(topic, index));
+            let route = verdict.and_then(|_| locate(topic, index));
             let before = Offset(partition.offset);
             (partition.partition_index, route.map(|at| (at, DeleteRecords { before })))
         },
@@ -98,15 +103,21 @@ fn check(exchange: &Exchange<'_>, topic: &str) -> Result<(), ErrorCode> {
     if is_internal(topic) { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(()) }
 }
 
+/// The changes to local replicas in the topics of this kind.
 fn changes(
     image: &Image,
     node: NodeId,
-    topic: &DeleteRecordsTopic,
+    topics: &[Checked],
+    kind: Trim,
 ) -> impl Iterator<Item = String> {
-    let found = image.topic_by_name(&topic.name);
-    topic.partitions.iter().filter_map(move |it| {
-        found?.partition(PartitionIndex(it.partition_index)).filter(|it| it.has_replica(node))?;
-        Some(format!("trim {}-{} to offset {}", topic.name, it.partition_index, it.offset))
+    let topics = topics.iter().filter(move |((_, verdict), _)| *verdict == Ok(kind));
+    topics.flat_map(move |((name, _), partitions)| {
+        let found = image.topic_by_name(name);
+        partitions.iter().filter_map(move |it| {
+            let partition = found?.partition(PartitionIndex(it.partition_index));
+            partition.filter(|it| it.has_replica(node))?;
+            Some(format!("trim {name}-{} to offset {}", it.partition_index, it.offset))
+        })
     })
 }
 

@@ -11,6 +11,7 @@ use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out_topics;
+use broker_shard::handlers::stages::map_in_slices;
 use network::{RequestError, descriptor};
 use protocol::describe_producers_request::TopicRequest;
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -25,6 +26,9 @@ pub(crate) const API: Api = Api {
     .with_large_response(),
     handle,
 };
+
+/// The code and the message for all partitions of a topic.
+type TopicError = Option<(ErrorCode, String)>;
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: DescribeProducersRequest = frame.body()?;
@@ -41,16 +45,17 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
         }
         topics
     };
-    compute(exchange, frame.decoded_elements(), remove_repeats, describe);
+    let check = |exchange: &mut Exchange<'_>, topic: TopicRequest| {
+        let error = topic_error(exchange, &topic.name);
+        ((topic.name, error), topic.partition_indexes)
+    };
+    compute(exchange, frame.decoded_elements(), remove_repeats, move |exchange, topics| {
+        map_in_slices(exchange, topics, check, describe);
+    });
     Ok(())
 }
 
-fn describe(exchange: &mut Exchange<'_>, topics: Vec<TopicRequest>) {
-    let topics = topics.into_iter().map(|topic| {
-        let error = topic_error(exchange, &topic.name);
-        ((topic.name, error), topic.partition_indexes)
-    });
-    let topics: Vec<_> = topics.collect();
+fn describe(exchange: &mut Exchange<'_>, topics: Vec<((Str, TopicError), Vec<i32>)>) {
     fan_out_topics(
         exchange,
         topics,
@@ -76,7 +81,7 @@ fn describe(exchange: &mut Exchange<'_>, topics: Vec<TopicRequest>) {
 }
 
 /// The error of all partitions of an invalid, unauthorized or unknown topic.
-fn topic_error(exchange: &Exchange<'_>, name: &str) -> Option<(ErrorCode, String)> {
+fn topic_error(exchange: &Exchange<'_>, name: &str) -> TopicError {
     if let Some(message) = metadata::topic_name_error(name) {
         return Some((ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }

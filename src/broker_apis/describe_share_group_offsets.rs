@@ -2,9 +2,7 @@
 //! unless the request does, the share coordinators return their start offsets, and the partitions'
 //! leaders return the end offsets for the lag.
 
-use std::sync::Arc;
-
-use acl::{Operation, Resource};
+use acl::{Access, Operation, Resource};
 use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
 use broker_services::cluster::{Destination, Route};
 use broker_services::share::LATEST;
@@ -69,14 +67,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
 
 fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut rest: Rest) {
     let (seen, mut groups, mut parts) = (&mut rest.state, Vec::new(), Vec::new());
+    let mut named = Vec::new();
     for requested in slice {
         let mut group = Group { group_id: requested.group_id, ..Default::default() };
         let id = &group.group_id;
         match (check_group(exchange, Operation::Describe, id), requested.topics) {
             (Err(code), _) => group.error_code = code,
-            (Ok(()), Some(topics)) => {
-                group.topics = topics.into_iter().map(|it| topic(exchange, it)).collect()
-            }
+            (Ok(()), Some(topics)) => named.push((groups.len(), topics)),
             // A repeated id gets one result, so that a small request cannot cause a huge response.
             (Ok(()), None) if !seen.insert(id.clone()) => continue,
             (Ok(()), None) => {
@@ -88,34 +85,42 @@ fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut 
     }
     let (indexes, parts): (Vec<_>, _) = parts.into_iter().unzip();
     send_all(exchange, parts, move |exchange, replies| {
+        let mut listed = Vec::new();
         for (reply, index) in replies.zip(indexes) {
             match reply {
-                Ok(topics) => {
-                    let topics = topics.into_iter().map(|it| topic(exchange, it));
-                    groups[index].topics = topics.filter(|it| !it.topic_id.is_zero()).collect();
-                }
+                Ok(topics) => listed.push((index, topics)),
                 Err(code) => groups[index].error_code = code,
             }
         }
-        let topics = groups.iter().flat_map(|it| &it.topics);
-        let count: usize = topics.map(|it| it.partitions.len()).sum();
-        let image = exchange.cx.view.map(|it| Arc::clone(&it.image)).unwrap_or_default();
-        compute(
-            exchange,
-            count * ELEMENTS_PER_PARTITION,
-            move |_| (share_partitions(&image, &groups), groups),
-            |exchange, (unread, groups)| {
-                read_start_offsets(exchange, groups, unread, Vec::new(), rest);
-            },
-        );
+        let topics = named.iter().chain(&listed).flat_map(|(_, topics)| topics);
+        let count: usize = topics.map(|it| 1 + it.partitions.len()).sum();
+        let image = exchange.shared_image();
+        let index = move |access: Access<'_>| {
+            let convert = |it| topic(access, &image, it);
+            for (index, topics) in named {
+                groups[index].topics = topics.into_iter().map(convert).collect();
+            }
+            for (index, topics) in listed {
+                let visible = topics.into_iter().map(convert).filter(|it| !it.topic_id.is_zero());
+                groups[index].topics = visible.collect();
+            }
+            (share_partitions(&image, &groups), groups)
+        };
+        compute(exchange, count * ELEMENTS_PER_PARTITION, index, |exchange, (unread, groups)| {
+            read_start_offsets(exchange, groups, unread, Vec::new(), rest);
+        });
     });
 }
 
 /// A topic without offsets. It has an id only if it exists and the client may describe it.
-fn topic(exchange: &Exchange<'_>, requested: DescribeShareGroupOffsetsRequestTopic) -> Topic {
+fn topic(
+    access: Access<'_>,
+    image: &Image,
+    requested: DescribeShareGroupOffsetsRequestTopic,
+) -> Topic {
     let DescribeShareGroupOffsetsRequestTopic { topic_name, partitions, .. } = requested;
-    let allowed = exchange.access().check(Operation::Describe, Resource::Topic, &topic_name);
-    let topic_id = allowed.ok().and_then(|()| exchange.cx.image?.topic_id(&topic_name));
+    let allowed = access.check(Operation::Describe, Resource::Topic, &topic_name);
+    let topic_id = allowed.ok().and_then(|()| image.topic_id(&topic_name));
     let partitions = partitions.into_iter().map(|partition_index| Partition {
         partition_index,
         start_offset: UNKNOWN_OFFSET,

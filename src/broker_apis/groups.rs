@@ -4,10 +4,9 @@
 use acl::{Access, Operation, Resource};
 use broker_replicas::topics::OFFSETS_TOPIC;
 use broker_shard::handlers::apis::{Api, Refusal};
-use broker_shard::handlers::audit::{self, Audit, LeaveLog};
+use broker_shard::handlers::audit::{self, Audit, ChangeLog, LeaveLog};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
-use group::OffsetCommit;
 use network::{RequestError, descriptor};
 use protocol::list_groups_response::ListedGroup;
 use protocol::offset_fetch_request::OffsetFetchRequestGroup;
@@ -22,7 +21,7 @@ use shard_messages::typed::FetchOffsets;
 use crate::group_lists::{Details, GroupSlices, for_each_slice};
 use crate::group_routing::{GroupRoute, error_reply, send_all, send_to_group};
 use crate::listing::respond_filtered;
-use crate::offset_access::{hide_denied_offsets, take_denied_commits, take_denied_deletions};
+use crate::offset_access::{authorize_commit, hide_denied_offsets, take_denied_deletions};
 use crate::slices::{ENTRIES_PER_SLICE, Slices};
 
 /// Declares a group API. Without a handler, the request goes to the coordinator of its `group_id`,
@@ -121,49 +120,39 @@ fn audit_leave(log: &LeaveLog, request: &LeaveGroupRequest) {
 }
 
 fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
-    let mut request: OffsetCommitRequest = frame.body()?;
+    let request: OffsetCommitRequest = frame.body()?;
     let group = request.group_id.clone();
     exchange.access().check(Operation::Read, Resource::Group, &group)?;
-    let denied = take_denied_commits(exchange, &mut request);
-    if request.generation_id_or_member_epoch < 0 {
-        audit_commit(exchange, &request);
-    }
-    let commit = OffsetCommit::new(request, &mut exchange.cx.mail.spares.groups.commits);
-    send_to_group(exchange, &group, commit.with_denied(denied), |exchange, mut response| {
-        exchange.respond_and_keep::<OffsetCommitRequest>(&mut response);
-        exchange.cx.mail.spares.groups.commits.recycle(response);
+    // A commit from outside the group is a reset, unless a consumer assigns its own partitions.
+    let may_be_reset = request.generation_id_or_member_epoch < 0;
+    let elements = frame.decoded_elements();
+    authorize_commit(exchange, request, elements, may_be_reset, move |exchange, commit| {
+        send_to_group(exchange, &group, commit, |exchange, mut response| {
+            exchange.respond_and_keep::<OffsetCommitRequest>(&mut response);
+            exchange.cx.mail.spares.groups.commits.recycle(response);
+        });
     });
     Ok(())
-}
-
-/// A commit from outside the group is a reset, unless a consumer assigns its own partitions.
-fn audit_commit(exchange: &mut Exchange<'_>, request: &OffsetCommitRequest) {
-    let (group, mut notable) = (&*request.group_id, Vec::new());
-    for topic in &request.topics {
-        if audit::is_notable(exchange, (group, topic.topic_id, &*topic.name)) {
-            let by_name = exchange.cx.image.and_then(|it| it.topic_id(&topic.name));
-            notable.push(by_name.unwrap_or(topic.topic_id));
-        }
-    }
-    if !notable.is_empty() {
-        let ids = base::SortedSet::from_iter(notable);
-        let names = ids.iter().filter_map(|id| exchange.cx.topic_name(*id));
-        let changes = names.map(|it| format!("reset offsets of group {group:.255} in {it}"));
-        audit::log_possible(exchange, changes);
-    }
 }
 
 fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let mut request: OffsetDeleteRequest = frame.body()?;
     let group = request.group_id.clone();
     exchange.access().check(Operation::Delete, Resource::Group, &group)?;
-    let denied = take_denied_deletions(exchange, &mut request);
-    audit::log_offsets(exchange, "delete", &group, request.topics.iter().map(|it| &*it.name));
-    send_to_group(exchange, &group, request, |exchange, mut response| {
-        if !response.error_code.is_error() {
-            response.topics.extend(denied);
-        }
-        exchange.respond::<OffsetDeleteRequest>(response);
+    let (log, image) = (ChangeLog::new(exchange), exchange.shared_image());
+    let authorize = move |access: Access<'_>| {
+        let denied = take_denied_deletions(access, &mut request);
+        let topics = request.topics.iter().map(|it| &*it.name);
+        log.log_offsets(&image, ("delete", &request.group_id), topics);
+        (request, denied)
+    };
+    compute(exchange, frame.decoded_elements(), authorize, move |exchange, (request, denied)| {
+        send_to_group(exchange, &group, request, |exchange, mut response| {
+            if !response.error_code.is_error() {
+                response.topics.extend(denied);
+            }
+            exchange.respond::<OffsetDeleteRequest>(response);
+        });
     });
     Ok(())
 }
@@ -200,16 +189,18 @@ fn fetch_offsets_slice(
     });
     let (names_topics, parts): (Vec<_>, Vec<_>) = parts.unzip();
     send_all(exchange, parts, |exchange, replies| {
-        let mut entries = 0;
-        let groups = replies.zip(names_topics).map(|(mut group, names_topics)| {
-            entries += group.topics.iter().map(|it| 1 + it.partitions.len()).sum::<usize>();
-            if let Some(names_topics) = names_topics {
-                hide_denied_offsets(exchange, &mut group, names_topics);
+        let (mut groups, version) = (Vec::from_iter(replies), exchange.request().version);
+        let topics = groups.iter().flat_map(|it| &it.topics);
+        let entries = topics.map(|it| 1 + it.partitions.len()).sum();
+        let image = exchange.access().is_enforced().then(|| exchange.shared_image());
+        let join = move |access: Access<'_>| {
+            for (group, names_topics) in groups.iter_mut().zip(names_topics) {
+                if let Some((image, names_topics)) = image.as_ref().zip(names_topics) {
+                    hide_denied_offsets(access, image, group, names_topics);
+                }
             }
-            group
-        });
-        let (groups, version) = (groups.collect(), exchange.request().version);
-        let join = move |_: Access<'_>| group::join_offset_fetch(version, groups);
+            group::join_offset_fetch(version, groups)
+        };
         compute(exchange, entries, join, |it, response| {
             rest.respond::<OffsetFetchRequest>(it, response)
         });

@@ -2,14 +2,16 @@
 
 use acl::Operation::{ClusterAction, Describe};
 use acl::Resource::Topic;
-use base::{LeaderEpoch, PartitionIndex, millis};
+use base::{Instant, LeaderEpoch, PartitionIndex, millis};
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
+use broker_shard::handlers::stages::map_in_slices;
 use network::{RequestError, descriptor};
+use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use protocol::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
+use protocol::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame, Str};
 use shard_messages::{FoundOffset, ListOffset};
 
 /// `isolation_level` of a consumer that reads only committed records.
@@ -38,17 +40,31 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ListOffsetsRequest = frame.body()?;
-    let version = frame.version;
     let read_committed = request.isolation_level == READ_COMMITTED;
     let is_follower = request.replica_id >= 0;
     let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
-    set_search_timeout(exchange, &request);
-    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+    let deadline = search_deadline(exchange, &request);
+    let authorize = move |exchange: &mut Exchange<'_>, topic: ListOffsetsTopic| {
         let is_allowed = is_broker
             || topic.partitions.is_empty()
             || exchange.access().allows(Describe, Topic, &topic.name);
         ((topic.name, is_allowed), topic.partitions)
-    }));
+    };
+    map_in_slices(exchange, request.topics, authorize, move |exchange, topics| {
+        deadline.into_iter().for_each(|at| exchange.set_timer(at));
+        search(exchange, topics, read_committed, is_follower);
+    });
+    Ok(())
+}
+
+/// Each topic comes with whether the client may describe it.
+fn search(
+    exchange: &mut Exchange<'_>,
+    topics: Vec<((Str, bool), Vec<ListOffsetsPartition>)>,
+    read_committed: bool,
+    is_follower: bool,
+) {
+    let version = exchange.request().version;
     fan_out_topics(
         exchange,
         topics,
@@ -78,20 +94,17 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
             });
         },
     );
-    Ok(())
 }
 
 /// Limits the searches by timestamp, which may have to read remote storage (KIP-1075).
-fn set_search_timeout(exchange: &mut Exchange<'_>, request: &ListOffsetsRequest) {
+fn search_deadline(exchange: &Exchange<'_>, request: &ListOffsetsRequest) -> Option<Instant> {
     let settings = &exchange.config().simple;
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    if settings.remote_log_storage_system_enable
-        && partitions.any(|it| matches!(it.timestamp, MAX_TIMESTAMP | 0..))
-    {
-        let requested = Some(i64::from(request.timeout_ms)).filter(|ms| *ms > 0);
-        let timeout = millis(requested.unwrap_or(settings.remote_list_offsets_request_timeout_ms));
-        exchange.set_timer(exchange.cx.now.mono + timeout);
-    }
+    let may_be_remote = settings.remote_log_storage_system_enable
+        && partitions.any(|it| matches!(it.timestamp, MAX_TIMESTAMP | 0..));
+    let requested = Some(i64::from(request.timeout_ms)).filter(|ms| *ms > 0);
+    let timeout = millis(requested.unwrap_or(settings.remote_list_offsets_request_timeout_ms));
+    may_be_remote.then(|| exchange.cx.now.mono + timeout)
 }
 
 fn row(

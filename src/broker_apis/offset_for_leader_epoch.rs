@@ -7,10 +7,12 @@ use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::fan_out::fan_out_topics;
+use broker_shard::handlers::stages::map_in_slices;
 use network::{RequestError, descriptor};
+use protocol::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use protocol::{
-    ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
+    ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame, Str,
 };
 use shard_messages::{EpochEnd, FindEpochEnd};
 
@@ -27,12 +29,21 @@ pub(crate) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: OffsetForLeaderEpochRequest = frame.body()?;
     let is_broker = exchange.access().quiet().allows_cluster(ClusterAction);
-    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
+    let authorize = move |exchange: &mut Exchange<'_>, topic: OffsetForLeaderTopic| {
         let is_allowed = is_broker
             || topic.partitions.is_empty()
             || exchange.access().allows(Describe, Topic, &topic.topic);
         ((topic.topic, is_allowed), topic.partitions)
-    }));
+    };
+    map_in_slices(exchange, request.topics, authorize, find_ends);
+    Ok(())
+}
+
+/// Each topic comes with whether the client may describe it.
+fn find_ends(
+    exchange: &mut Exchange<'_>,
+    topics: Vec<((Str, bool), Vec<OffsetForLeaderPartition>)>,
+) {
     fan_out_topics(
         exchange,
         topics,
@@ -54,7 +65,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
             });
         },
     );
-    Ok(())
 }
 
 fn row(partition: i32, result: Result<EpochEnd, ErrorCode>) -> EpochEndOffset {

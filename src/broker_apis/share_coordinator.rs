@@ -3,11 +3,13 @@
 
 use std::vec::IntoIter;
 
+use acl::Access;
 use base::{PartitionIndex, TopicId};
 use broker_services::share::state_partition;
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::{Route, fan_out};
 use broker_shard::handlers::stages::next_stage;
 use io_api::Tunable;
@@ -45,9 +47,17 @@ pub(crate) const SUMMARY: Api = api!(ReadShareGroupStateSummaryRequest);
 
 fn handle<R: StateApi>(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: R = frame.body()?;
-    let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
-    let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(R::from_rows(rows));
-    run_slice(exchange, operations.into_iter(), Vec::new(), respond);
+    let list = |_: Access<'_>| match request.is_incomplete() {
+        true => Vec::new(),
+        false => request.into_operations(),
+    };
+    let respond = |exchange: &mut Exchange<'_>, rows: Rows| {
+        compute(exchange, rows.len(), |_| R::from_rows(rows), |it, all| it.respond::<R>(all));
+    };
+    compute(exchange, frame.decoded_elements(), list, move |exchange, operations| {
+        let rows = Vec::with_capacity(operations.len());
+        run_slice(exchange, operations.into_iter(), rows, respond);
+    });
     Ok(())
 }
 

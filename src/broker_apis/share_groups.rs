@@ -3,7 +3,7 @@
 
 use acl::{Access, Operation, Resource};
 use broker_shard::handlers::apis::{Api, Refusal};
-use broker_shard::handlers::audit::{self, Audit};
+use broker_shard::handlers::audit::{Audit, ChangeLog};
 use broker_shard::handlers::exchange::Exchange;
 use broker_shard::handlers::exchange::offload::compute;
 use group::GroupRequest;
@@ -136,29 +136,34 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
     let mut request: AlterShareGroupOffsetsRequest = frame.body()?;
     let group = request.group_id.clone();
     check_group(exchange, Operation::Read, &group)?;
-    let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
-    let denied = denied.map(|topic| {
-        let partitions =
-            topic.partitions.iter().map(|it| AlterShareGroupOffsetsResponsePartition {
-                partition_index: it.partition_index,
-                error_code: Resource::Topic.error(),
+    let (log, image) = (ChangeLog::new(exchange), exchange.shared_image());
+    let authorize = move |access: Access<'_>| {
+        let denied = request.topics.extract_if(.., |it| !may_read(access, &it.topic_name));
+        let denied = Vec::from_iter(denied.map(|topic| {
+            let partitions =
+                topic.partitions.iter().map(|it| AlterShareGroupOffsetsResponsePartition {
+                    partition_index: it.partition_index,
+                    error_code: Resource::Topic.error(),
+                    ..Default::default()
+                });
+            AlterShareGroupOffsetsResponseTopic {
+                topic_id: image.topic_id(&topic.topic_name).unwrap_or_default(),
+                partitions: partitions.collect(),
+                topic_name: topic.topic_name,
                 ..Default::default()
-            });
-        let topic_id = exchange.cx.image.and_then(|image| image.topic_id(&topic.topic_name));
-        AlterShareGroupOffsetsResponseTopic {
-            topic_id: topic_id.unwrap_or_default(),
-            partitions: partitions.collect(),
-            topic_name: topic.topic_name,
-            ..Default::default()
-        }
-    });
-    let denied: Vec<_> = denied.collect();
-    audit::log_offsets(exchange, "reset", &group, request.topics.iter().map(|it| &*it.topic_name));
-    send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
-        if !response.error_code.is_error() {
-            response.responses.extend(denied);
-        }
-        exchange.respond::<AlterShareGroupOffsetsRequest>(response);
+            }
+        }));
+        let topics = request.topics.iter().map(|it| &*it.topic_name);
+        log.log_offsets(&image, ("reset", &request.group_id), topics);
+        (request, denied)
+    };
+    compute(exchange, frame.decoded_elements(), authorize, move |exchange, (request, denied)| {
+        send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
+            if !response.error_code.is_error() {
+                response.responses.extend(denied);
+            }
+            exchange.respond::<AlterShareGroupOffsetsRequest>(response);
+        });
     });
     Ok(())
 }
@@ -167,23 +172,29 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
     let mut request: DeleteShareGroupOffsetsRequest = frame.body()?;
     let group = request.group_id.clone();
     check_group(exchange, Operation::Delete, &group)?;
-    let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
-    let denied = denied.map(|topic| DeleteShareGroupOffsetsResponseTopic {
-        topic_name: topic.topic_name,
-        error_code: Resource::Topic.error(),
-        ..Default::default()
-    });
-    let denied: Vec<_> = denied.collect();
-    audit::log_offsets(exchange, "delete", &group, request.topics.iter().map(|it| &*it.topic_name));
-    send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
-        if !response.error_code.is_error() {
-            response.responses.extend(denied);
-        }
-        exchange.respond::<DeleteShareGroupOffsetsRequest>(response);
+    let (log, image) = (ChangeLog::new(exchange), exchange.shared_image());
+    let authorize = move |access: Access<'_>| {
+        let denied = request.topics.extract_if(.., |it| !may_read(access, &it.topic_name));
+        let denied = Vec::from_iter(denied.map(|topic| DeleteShareGroupOffsetsResponseTopic {
+            topic_name: topic.topic_name,
+            error_code: Resource::Topic.error(),
+            ..Default::default()
+        }));
+        let topics = request.topics.iter().map(|it| &*it.topic_name);
+        log.log_offsets(&image, ("delete", &request.group_id), topics);
+        (request, denied)
+    };
+    compute(exchange, frame.decoded_elements(), authorize, move |exchange, (request, denied)| {
+        send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
+            if !response.error_code.is_error() {
+                response.responses.extend(denied);
+            }
+            exchange.respond::<DeleteShareGroupOffsetsRequest>(response);
+        });
     });
     Ok(())
 }
 
-fn may_read(exchange: &Exchange<'_>, topic: &str) -> bool {
-    exchange.access().allows(Operation::Read, Resource::Topic, topic)
+fn may_read(access: Access<'_>, topic: &str) -> bool {
+    access.allows(Operation::Read, Resource::Topic, topic)
 }

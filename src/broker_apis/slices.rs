@@ -5,6 +5,7 @@
 
 use std::vec::IntoIter;
 
+use broker_shard::handlers::exchange::offload::free;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
@@ -34,7 +35,7 @@ pub(crate) struct Slices<T, S> {
     frame: Option<EmptyFrame>,
 }
 
-impl<T: 'static, S: 'static> Slices<T, S> {
+impl<T: Send + 'static, S: Send + 'static> Slices<T, S> {
     pub(crate) fn start(
         exchange: &mut Exchange<'_>,
         entries: Vec<T>,
@@ -61,7 +62,8 @@ impl<T: 'static, S: 'static> Slices<T, S> {
         match self.add::<R>(exchange.request(), &response) {
             Err(error) => exchange.close(Some(&error.to_string())),
             Ok(frame) if self.remaining.len() == 0 => {
-                frame.respond(exchange, self.count, self.encoded)
+                frame.respond(exchange, self.count, self.encoded);
+                free(exchange, self.count, (self.state, self.remaining));
             }
             Ok(frame) => {
                 self.frame = Some(frame);
@@ -97,7 +99,7 @@ impl<T: 'static, S: 'static> Slices<T, S> {
     }
 }
 
-impl<T: 'static, S: 'static> Continuation for Slices<T, S> {
+impl<T: Send + 'static, S: Send + 'static> Continuation for Slices<T, S> {
     type Request = NoRequest;
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {

@@ -7,11 +7,10 @@ use base::{ProducerEpoch, ProducerId};
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::exchange::Exchange;
-use broker_shard::handlers::exchange::offload::compute;
-use group::{OffsetCommit, OffsetTransaction};
+use broker_shard::handlers::exchange::offload::{compute, free, is_large};
+use group::OffsetTransaction;
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::offset_commit_response::OffsetCommitResponseTopic;
 use protocol::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -21,7 +20,7 @@ use protocol::{
 };
 
 use crate::group_routing::{error_reply, send_to_group};
-use crate::offset_access::take_denied_commits;
+use crate::offset_access::authorize_commit;
 
 pub(crate) const API: Api = Api {
     audit: Audit::Exempt,
@@ -30,7 +29,7 @@ pub(crate) const API: Api = Api {
         [Write on TransactionalId, Read on Group, Read on Topic],
         |request, error| {
             let (commit, _) = split(request);
-            response(error.version, &error_reply(commit, error), &[])
+            response(error.version, &error_reply(commit, error))
         }
     ),
     handle,
@@ -45,21 +44,27 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
         exchange,
         elements,
         |_| split(request),
-        move |exchange, (mut commit, transaction)| {
-            let (group, denied) =
-                (commit.group_id.clone(), take_denied_commits(exchange, &mut commit));
-            let commit = OffsetCommit::new(commit, &mut exchange.cx.mail.spares.groups.commits);
-            send_to_group(exchange, &group, (commit, transaction), move |exchange, reply| {
-                let version = exchange.request().version;
-                let build = move |_: Access<'_>| (response(version, &reply, &denied), reply);
-                compute(exchange, elements, build, |exchange, (response, reply)| {
-                    exchange.cx.mail.spares.groups.commits.recycle(reply);
-                    exchange.respond::<TxnOffsetCommitRequest>(response);
-                });
+        move |exchange, (commit, transaction)| {
+            let group = commit.group_id.clone();
+            authorize_commit(exchange, commit, elements, false, move |exchange, commit| {
+                let finish = move |it: &mut Exchange<'_>, reply| respond(it, elements, reply);
+                send_to_group(exchange, &group, (commit, transaction), finish);
             });
         },
     );
     Ok(())
+}
+
+fn respond(exchange: &mut Exchange<'_>, elements: usize, reply: OffsetCommitResponse) {
+    let version = exchange.request().version;
+    let build = move |_: Access<'_>| (response(version, &reply), reply);
+    compute(exchange, elements, build, move |exchange, (response, reply)| {
+        match is_large(exchange, elements) {
+            true => free(exchange, elements, reply),
+            false => exchange.cx.mail.spares.groups.commits.recycle(reply),
+        }
+        exchange.respond::<TxnOffsetCommitRequest>(response);
+    });
 }
 
 fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTransaction>) {
@@ -92,12 +97,8 @@ fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTra
     (commit, Box::new(transaction))
 }
 
-fn response(
-    version: i16,
-    commit: &OffsetCommitResponse,
-    denied: &[OffsetCommitResponseTopic],
-) -> TxnOffsetCommitResponse {
-    let topics = denied.iter().chain(&commit.topics).map(|topic| {
+fn response(version: i16, commit: &OffsetCommitResponse) -> TxnOffsetCommitResponse {
+    let topics = commit.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,
             error_code: error_for_version(it.error_code, version),

@@ -1,9 +1,11 @@
 //! WriteTxnMarkers: each partition's owner appends a commit or abort marker and replicates it.
 
+use acl::Access;
 use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
 use broker_shard::handlers::apis::{Api, Refusal};
-use broker_shard::handlers::audit::{self, Audit};
+use broker_shard::handlers::audit::{self, Audit, ChangeLog};
 use broker_shard::handlers::exchange::Exchange;
+use broker_shard::handlers::exchange::offload::compute;
 use broker_shard::handlers::fan_out::fan_out_topics;
 use network::{RequestError, Sender, descriptor};
 use protocol::write_txn_markers_response::{
@@ -29,10 +31,19 @@ type Topic<T> = ((WriteMarker, Str), Vec<T>);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: WriteTxnMarkersRequest = frame.body()?;
-    audit_markers(exchange, &request);
+    let log = audit_markers(exchange, &request);
+    let list = move |_: Access<'_>| {
+        log.into_iter().for_each(|it| it.log(changes(&request)));
+        Vec::from_iter(topics(request))
+    };
+    compute(exchange, frame.decoded_elements(), list, write);
+    Ok(())
+}
+
+fn write(exchange: &mut Exchange<'_>, topics: Vec<Topic<i32>>) {
     fan_out_topics(
         exchange,
-        topics(request),
+        topics,
         |locate, (marker, topic), &index| {
             let route = locate(topic, PartitionIndex(index));
             // Kafka's code for any partition without a local replica.
@@ -46,31 +57,36 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
             });
         },
     );
-    Ok(())
 }
 
 /// Only coordinators and administrators write markers. Kafka's brokers cannot prove who they are,
-/// so a connection that merely claims to be a coordinator's is logged a few times.
-fn audit_markers(exchange: &mut Exchange<'_>, request: &WriteTxnMarkersRequest) {
+/// so a connection that merely claims to be a coordinator's is logged a few times. Returns the log
+/// for the markers of an administrator, which are all logged.
+fn audit_markers(
+    exchange: &mut Exchange<'_>,
+    request: &WriteTxnMarkersRequest,
+) -> Option<ChangeLog> {
     let id = exchange.request().client.id.as_deref().unwrap_or_default();
-    let is_claimed = match exchange.sender() {
-        Sender::Broker => return,
-        Sender::Unverified => true,
-        Sender::Client => id.starts_with("broker-"),
-    };
-    if is_claimed && !audit::is_notable(exchange, ()) {
-        return;
+    match exchange.sender() {
+        Sender::Broker => return None,
+        Sender::Client if !id.starts_with("broker-") => return Some(ChangeLog::new(exchange)),
+        Sender::Client | Sender::Unverified => {}
     }
-    let changes = topics(request.clone()).map(|((marker, topic), indexes)| {
-        let (verb, id) = (if marker.is_commit { "commit" } else { "abort" }, marker.producer_id.0);
-        let indexes = &indexes[..indexes.len().min(AUDITED_PARTITIONS_MAX)];
-        format!("{verb} the transaction of producer {id} in {topic} {indexes:?}")
-    });
-    if is_claimed {
-        audit::log_possible(exchange, changes);
-    } else {
-        audit::log(exchange, changes);
+    if audit::is_notable(exchange, ()) {
+        audit::log_possible(exchange, changes(request));
     }
+    None
+}
+
+fn changes(request: &WriteTxnMarkersRequest) -> impl Iterator<Item = String> {
+    request.markers.iter().flat_map(|marker| {
+        let verb = if marker.transaction_result { "commit" } else { "abort" };
+        marker.topics.iter().map(move |topic| {
+            let (id, all) = (marker.producer_id, &topic.partition_indexes);
+            let indexes = &all[..all.len().min(AUDITED_PARTITIONS_MAX)];
+            format!("{verb} the transaction of producer {id} in {} {indexes:?}", topic.name)
+        })
+    })
 }
 
 fn topics(request: WriteTxnMarkersRequest) -> impl Iterator<Item = Topic<i32>> {

@@ -211,8 +211,9 @@ fn copied_bytes<'a>(mut results: impl Iterator<Item = &'a Fetched>) -> Option<us
     })
 }
 
+/// Whether a partition with this error can have a leader hint (KIP-951).
 #[cold]
-fn may_need_hint(error: ErrorCode) -> bool {
+pub fn may_need_hint(error: ErrorCode) -> bool {
     [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH].contains(&error)
 }
 

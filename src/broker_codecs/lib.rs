@@ -20,7 +20,7 @@ mod tests;
 
 pub use encoder::Encoder;
 pub use fetch_request::{Fetch, FetchKey, FetchPosition, TopicKey};
-pub use fetch_response::{FetchResults, ListedResults, ListedState};
+pub use fetch_response::{FetchResults, ListedResults, ListedState, may_need_hint};
 pub use produce::{Produce, ProduceTopic};
 pub use replica_fetch::{FollowerPosition, ReplicaFetch, SessionUpdate};
 pub use replica_response::{LeaderData, ReplicaPartition, ReplicaResponse};

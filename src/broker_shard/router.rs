@@ -184,6 +184,8 @@ impl Router {
             }
             Event::File { .. } => unreachable!("the shard passes it to `on_file`"),
             Event::Remote(event) => self.on_remote(cx.now.mono, *event),
+            // Another thread has freed what a request left behind.
+            Event::Computed { token: Token::NONE, result } if result.is::<()>() => {}
             Event::Computed { token: Token::NONE, result } => {
                 self.coordinators.on_computed(cx, &mut self.replicas.coordinator_logs(), result);
             }

@@ -20,6 +20,8 @@ const ELEMENTS_PER_OFFSET: usize = 3;
 const RECORD_BYTES_PER_ELEMENT: usize = 64;
 /// Of a longer list, only this many entries are looked up.
 const LOOKUPS_MAX: usize = 4_096;
+/// Every step of this size is large, so the estimate need not go on.
+const SIZE_MAX: usize = 65_536;
 
 pub(crate) fn of_request(
     groups: &GroupManager,
@@ -31,11 +33,11 @@ pub(crate) fn of_request(
         GroupRequest::Heartbeat(_) | GroupRequest::DeleteOffsets(_) => 0,
         GroupRequest::Commit(it) | GroupRequest::TxnCommit(it, _) => of_commit(&it.request),
         GroupRequest::Fetch { group, .. } => match &group.topics {
-            Some(topics) => topics.iter().map(|it| 1 + it.partition_indexes.len()).sum(),
+            Some(topics) => total(topics.iter().map(|it| 1 + it.partition_indexes.len())),
             None => offsets.store().of(&group.group_id).map_or(0, |it| it.len()),
         },
         GroupRequest::Join(it) => {
-            let own: usize = it.protocols.iter().map(|it| protocol_elements(&it.metadata)).sum();
+            let own = total(it.protocols.iter().map(|it| protocol_elements(&it.metadata)));
             own + of_classic_join(groups, &it.group_id, &it.member_id)
         }
         // Only the leader's request writes the group.
@@ -63,7 +65,7 @@ pub(crate) fn of_request(
                 false => groups.group_size(id),
             };
             let topics = it.subscribed_topic_names.as_deref().unwrap_or_default();
-            state + owned.sum::<usize>() + of_topics(image, topics)
+            state + total(owned) + of_topics(image, topics)
         }
         GroupRequest::Share(ShareRequest::Heartbeat(it)) => {
             let keeps = it.member_epoch > JOIN_EPOCH && it.subscribed_topic_names.is_none();
@@ -72,7 +74,7 @@ pub(crate) fn of_request(
         }
         GroupRequest::Share(ShareRequest::AlterOffsets(it)) => {
             let partitions = it.topics.iter().map(|it| 1 + it.partitions.len());
-            partitions.sum::<usize>() + groups.group_size(&it.group_id)
+            total(partitions) + groups.group_size(&it.group_id)
         }
         GroupRequest::Share(ShareRequest::DeleteOffsets(it)) => {
             it.topics.len() + groups.group_size(&it.group_id)
@@ -87,12 +89,24 @@ pub(crate) fn of_marker(offsets: &OffsetManager, producer: ProducerId) -> usize 
 
 fn of_commit(request: &OffsetCommitRequest) -> usize {
     let topics = request.topics.iter().map(|topic| {
-        let metadata = topic.partitions.iter().filter_map(|it| it.committed_metadata.as_ref());
+        let metadata =
+            topic.partitions.iter().take(SIZE_MAX).filter_map(|it| it.committed_metadata.as_ref());
         let keys = topic.partitions.len() * (request.group_id.len() + topic.name.len());
         let bytes = keys + metadata.map(|it| it.len()).sum::<usize>();
         1 + topic.partitions.len() * ELEMENTS_PER_OFFSET + bytes / RECORD_BYTES_PER_ELEMENT
     });
-    topics.sum()
+    total(topics)
+}
+
+fn total(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut sum = 0;
+    for size in sizes {
+        sum += size;
+        if sum >= SIZE_MAX {
+            break;
+        }
+    }
+    sum
 }
 
 /// Only the last member that joins a classic group starts a generation.

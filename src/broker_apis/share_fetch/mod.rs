@@ -9,6 +9,7 @@ use acl::Operation;
 use base::{Instant, PartitionIndex, ShardId, SortedMap, TopicId};
 use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
+use broker_shard::handlers::exchange::offload::free;
 use broker_shard::handlers::exchange::{Continuation, Exchange};
 use broker_shard::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
@@ -28,6 +29,8 @@ use super::share_groups::check_group;
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 /// A session with more unknown or unauthorized partitions gets their errors and is then closed.
 const UNUSABLE_PARTITIONS_MAX: usize = 4096;
+/// How many more partitions than the cluster has a request may name. One step routes all of them.
+const EXCESS_PARTITIONS_MAX: usize = 2 * UNUSABLE_PARTITIONS_MAX;
 /// `ShareAcquireMode` values (KIP-1206).
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
@@ -79,7 +82,9 @@ macro_rules! acknowledgements_of {
 fn handle_fetch(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ShareFetchRequest = frame.body()?;
     let until = exchange.cx.now.mono + base::millis(request.max_wait_ms);
-    match fetch(exchange, &request, until) {
+    let result = fetch(exchange, &request, until);
+    free(exchange, frame.decoded_elements(), request);
+    match result {
         Err(Refusal::Failed(ErrorCode::SHARE_SESSION_LIMIT_REACHED, _)) => {
             exchange.set_timer(until);
             exchange.wait(Box::new(SessionLimitReached));
@@ -97,6 +102,9 @@ fn fetch(
     let quota_bytes_max = exchange.start_consumer_fetch(request.max_wait_ms).max(1);
     exchange.count_rack(None);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
+    let forgotten = request.forgotten_topics_data.iter().map(|it| it.partitions.len());
+    check_size(exchange, request.topics.iter().map(|it| it.partitions.len()))?;
+    check_size(exchange, forgotten)?;
     let (epoch, acknowledged) = (request.share_session_epoch, acknowledgements_of!(request));
     check_fetch(request, !acknowledged.is_empty())?;
     let listed = request.topics.iter().flat_map(|topic| {
@@ -141,6 +149,19 @@ fn fetch(
     Ok(())
 }
 
+/// `sizes` has the number of partitions of each topic in a request.
+fn check_size(
+    exchange: &Exchange<'_>,
+    sizes: impl Iterator<Item = usize>,
+) -> Result<(), ErrorCode> {
+    let excess = sizes.sum::<usize>().saturating_sub(EXCESS_PARTITIONS_MAX);
+    let topics = exchange.cx.image.into_iter().flat_map(|it| it.topics().values());
+    match excess == 0 || excess <= topics.map(|it| it.partitions.len()).sum() {
+        true => Ok(()),
+        false => Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED),
+    }
+}
+
 fn check_fetch(request: &ShareFetchRequest, has_acknowledgements: bool) -> Result<(), Refusal> {
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     let message = if request.is_renew_ack && limits != [0; 4] {
@@ -157,9 +178,19 @@ fn check_fetch(request: &ShareFetchRequest, has_acknowledgements: bool) -> Resul
 
 fn handle_acknowledge(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
     let request: ShareAcknowledgeRequest = frame.body()?;
+    let result = start_acknowledge(exchange, &request);
+    free(exchange, frame.decoded_elements(), request);
+    result
+}
+
+fn start_acknowledge(
+    exchange: &mut Exchange<'_>,
+    request: &ShareAcknowledgeRequest,
+) -> Result<(), Refusal> {
     let epoch = request.share_session_epoch;
     exchange.start_consumer_fetch(0);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
+    check_size(exchange, request.topics.iter().map(|it| it.partitions.len()))?;
     exchange.caches.share_sessions.resume(&member, epoch)?;
     let mut acknowledged = acknowledgements_of!(request);
     for topic in &request.topics {
@@ -225,7 +256,7 @@ impl Continuation for SessionLimitReached {
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
         exchange.respond::<ShareFetchRequest>(ShareFetchResponse {
             error_code: ErrorCode::SHARE_SESSION_LIMIT_REACHED,
-            error_message: Some("The broker has no room for another share session.".into()),
+            error_message: Some("The broker has no room for this share session.".into()),
             ..Default::default()
         });
     }

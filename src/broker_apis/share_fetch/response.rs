@@ -99,7 +99,7 @@ impl Response {
         }
         leader_hints::add_to_share_fetch(exchange, &mut body);
         let respond =
-            move |it: &mut Exchange<'_>| it.respond_with_gaps::<ShareFetchRequest>(&body, gaps);
+            move |it: &mut Exchange<'_>| it.respond_with_gaps::<ShareFetchRequest>(body, gaps);
         next_stage(exchange, partitions, respond);
     }
 

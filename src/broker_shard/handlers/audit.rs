@@ -5,8 +5,9 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
-use acl::PossibleChanges;
+use acl::{Caller, PossibleChanges};
 use base::Instant;
+use metadata::Image;
 use network::Client;
 use protocol::ApiKey;
 
@@ -25,19 +26,34 @@ pub enum Audit {
 
 /// Logs changes with the request's principal and address.
 pub fn log(exchange: &Exchange<'_>, changes: impl IntoIterator<Item = String>) {
-    acl::log_changes(&exchange.caller(), exchange.request().api.key, &mut changes.into_iter());
+    ChangeLog::new(exchange).log(changes);
 }
 
-/// Logs that a group's offsets in these topics are reset or deleted. Omits unknown topics.
-pub fn log_offsets<'a>(
-    exchange: &Exchange<'_>,
-    verb: &str,
-    group: &str,
-    topics: impl Iterator<Item = &'a str>,
-) {
-    let exists = |name: &&str| exchange.cx.image.is_some_and(|it| it.topic_id(name).is_some());
-    let topics = base::SortedSet::from_iter(topics.filter(exists));
-    log(exchange, topics.iter().map(|it| format!("{verb} offsets of group {group:.255} in {it}")));
+/// Logs the changes of a request on any thread.
+pub struct ChangeLog {
+    caller: Caller,
+    api: ApiKey,
+}
+
+impl ChangeLog {
+    pub fn new(exchange: &Exchange<'_>) -> Self {
+        Self { caller: exchange.caller(), api: exchange.request().api.key }
+    }
+
+    pub fn log(&self, changes: impl IntoIterator<Item = String>) {
+        acl::log_changes(&self.caller, self.api, &mut changes.into_iter());
+    }
+
+    /// Logs that a group's offsets in these topics are reset or deleted. Omits unknown topics.
+    pub fn log_offsets<'a>(
+        &self,
+        image: &Image,
+        (verb, group): (&str, &str),
+        topics: impl Iterator<Item = &'a str>,
+    ) {
+        let topics = base::SortedSet::from_iter(topics.filter(|it| image.topic_id(it).is_some()));
+        self.log(topics.iter().map(|it| format!("{verb} offsets of group {group:.255} in {it}")));
+    }
 }
 
 /// Logs that a policy has refused a change.
@@ -95,7 +111,7 @@ impl LeaveLog {
 
 /// Whether the client id is the default of Kafka's admin client or of the commands. It only lifts
 /// the limits, so no client can hide behind its id.
-fn is_from_tool(exchange: &Exchange<'_>) -> bool {
+pub fn is_from_tool(exchange: &Exchange<'_>) -> bool {
     let id = exchange.request().client.id.as_deref();
     id.is_some_and(|id| id.starts_with("adminclient") || id == "corelane")
 }

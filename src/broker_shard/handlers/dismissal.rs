@@ -69,10 +69,11 @@ pub(super) fn on_refusal(
 
 /// Decides what a consumer is told at the end of a partition that this broker has given up. Only
 /// that refusal has offsets, so it can become an empty result. Returns whether the connection is
-/// to be closed instead.
+/// to be closed instead. `refused` has the positions of the topics and partitions to review.
 pub(super) fn review_fetch(
     exchange: &Exchange<'_>,
     response: &mut FetchResponse,
+    refused: &[(usize, usize)],
     has_records: bool,
 ) -> bool {
     // After an error, Java keeps fetching from its previous leader, and its Metadata request waits
@@ -80,16 +81,16 @@ pub(super) fn review_fetch(
     let needs_disconnect = response.session_id != NO_SESSION && !has_records;
     let polls_often = exchange.cx.now.mono.since(exchange.request().received_at) < WITHHOLDING / 2;
     let mut is_at_end = false;
-    for topic in &mut response.responses {
-        for row in &mut topic.partitions {
-            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER && row.high_watermark >= 0 {
-                let name = (&*topic.topic, topic.topic_id);
-                let is_repeated = on_refusal(exchange, name, row.partition_index) == Some(true);
-                is_at_end = true;
-                // Only an empty result tells librdkafka that it has reached the end.
-                if needs_disconnect || (polls_often && !is_repeated) {
-                    row.error_code = ErrorCode::NONE;
-                }
+    for &(topic, row) in refused {
+        let topic = &mut response.responses[topic];
+        let row = &mut topic.partitions[row];
+        if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER && row.high_watermark >= 0 {
+            let name = (&*topic.topic, topic.topic_id);
+            let is_repeated = on_refusal(exchange, name, row.partition_index) == Some(true);
+            is_at_end = true;
+            // Only an empty result tells librdkafka that it has reached the end.
+            if needs_disconnect || (polls_often && !is_repeated) {
+                row.error_code = ErrorCode::NONE;
             }
         }
     }

@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use acl::{Access, AuditLog, Caller, Operation, PossibleChanges, Resource};
 use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId};
@@ -23,16 +24,15 @@ use config::{BrokerConfig, Layers};
 use io_api::{
     FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode,
 };
+use metadata::Image;
 use network::{Counter, Counts, ErrorTally, RequestContext, Sender, TopicAccess};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{
-    DecodeError, EncodeError, Encoded, ErrorCode, Message, Request, RequestFrame, Writer,
-};
+use protocol::{DecodeError, EncodeError, ErrorCode, Message, Request, RequestFrame, Writer};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{FetchMode, Fetched, LogDirectory, PartitionKey, Reply};
 use telemetry::TopicCounters;
 
-use self::offload::offload;
+use self::offload::{compute, offload};
 use super::creation_queue::Requester;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
@@ -47,6 +47,9 @@ use crate::topic_traffic::TopicTraffic;
 /// The records from memory in a response while others are unread. A socket takes this much even if
 /// its consumer has paused (decision 0110).
 const SCARCE_CACHED_BYTES: u32 = 100 << 10;
+
+/// The records that a response refers to, by slot.
+type Gaps = Vec<Vec<Part>>;
 
 /// What handlers read of the node's state besides the metadata.
 #[derive(Clone, Copy)]
@@ -248,6 +251,11 @@ impl<'a> Exchange<'a> {
         self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
     }
 
+    /// The metadata, for work on another thread.
+    pub fn shared_image(&self) -> Arc<Image> {
+        Arc::clone(&self.cx.view.expect("there is an image before there are connections").image)
+    }
+
     /// [`Context::locate`] with the shard's cache of owners.
     pub(super) fn locate(
         &self,
@@ -359,6 +367,11 @@ impl Exchange<'_> {
         self.requests.server_mut().limit_pipelining(self.id, 1);
     }
 
+    /// See [`network::Server::keep_after_disconnect`].
+    pub(super) fn keep_after_disconnect(&mut self) {
+        self.requests.server_mut().keep_after_disconnect(self.id);
+    }
+
     pub(super) fn timer(&mut self) -> Option<Instant> {
         self.requests.timer(self.id)
     }
@@ -441,21 +454,26 @@ impl Exchange<'_> {
     /// [`Self::respond`] for a caller that reuses the response's vectors, unless they are large.
     pub fn respond_and_keep<R: Request>(&mut self, response: &mut R::Response) {
         let elements_max = self.caches.inline_elements_max;
-        if let Some(elements) = self.respond_within::<R>(response, Vec::new(), elements_max) {
-            self.respond_later::<R>(std::mem::take(response), elements);
+        if let Some(elements) = self.respond_within::<R>(response, &mut [], elements_max) {
+            self.respond_later::<R>(std::mem::take(response), Vec::new(), elements);
         }
     }
 
-    /// Responds at once, with `gaps[n]` in place of the response's `Records::External` slot `n`.
-    pub fn respond_with_gaps<R: Request>(&mut self, response: &R::Response, gaps: Vec<Vec<Part>>) {
-        self.respond_within::<R>(response, gaps, usize::MAX);
+    /// [`Self::respond`] with `gaps[n]` in place of the response's `Records::External` slot `n`.
+    pub fn respond_with_gaps<R: Request>(&mut self, response: R::Response, mut gaps: Gaps) {
+        // The handler of a stream goes on at once, and the next request may end it at any time.
+        let is_stream = self.requests.server().is_open_ended(self.id);
+        let elements_max = if is_stream { usize::MAX } else { self.caches.inline_elements_max };
+        if let Some(elements) = self.respond_within::<R>(&response, &mut gaps, elements_max) {
+            self.respond_later::<R>(response, gaps, elements);
+        }
     }
 
     /// If the response has over `elements_max` elements, only returns how many it has at least.
     fn respond_within<R: Request>(
         &mut self,
         response: &R::Response,
-        gaps: Vec<Vec<Part>>,
+        gaps: &mut [Vec<Part>],
         elements_max: usize,
     ) -> Option<usize> {
         let RequestContext { correlation_id, version, .. } = *self.request();
@@ -464,7 +482,8 @@ impl Exchange<'_> {
             protocol::write_response_header(writer, R::API_KEY, correlation_id, version);
             response.encode(writer, version);
         };
-        match self.encode_response(&write, gaps) {
+        let parts = self.cx.effects.spare_parts().take();
+        match encode_frame(&mut self.caches.response_buffer, &write, gaps, parts) {
             Ok(parts) => {
                 self.requests.server_mut().count_errors::<R>(self.id, response);
                 self.send_response(parts);
@@ -476,40 +495,33 @@ impl Exchange<'_> {
     }
 
     #[cold]
-    fn respond_later<R: Request>(&mut self, response: R::Response, elements: usize) {
+    fn respond_later<R: Request>(
+        &mut self,
+        response: R::Response,
+        mut gaps: Gaps,
+        elements: usize,
+    ) {
         let RequestContext { correlation_id, version, .. } = *self.request();
         let encode = move |_: Access<'_>| {
-            let encoded = protocol::encode_response::<R>(correlation_id, version, &response);
-            (encoded.map(Encoded::into_bytes), ErrorTally::of::<R>(&response))
+            let write = |writer: &mut Writer| {
+                protocol::write_response_header(writer, R::API_KEY, correlation_id, version);
+                response.encode(writer, version);
+            };
+            let parts = encode_frame(&mut Vec::new(), &write, &mut gaps, Vec::new());
+            (parts, ErrorTally::of::<R>(&response))
         };
         offload(self, elements, encode, Self::send_encoded);
     }
 
     fn send_encoded(
         exchange: &mut Exchange<'_>,
-        (frame, errors): (Result<Bytes, EncodeError>, ErrorTally),
+        (parts, errors): (Result<Vec<Part>, EncodeError>, ErrorTally),
     ) {
         exchange.count_tally(&errors);
-        match frame {
-            Ok(frame) => exchange.send_response(vec![Part::Bytes(frame)]),
+        match parts {
+            Ok(parts) => exchange.send_response(parts),
             Err(error) => exchange.close_unencodable(error),
         }
-    }
-
-    fn encode_response(
-        &mut self,
-        write: &dyn Fn(&mut Writer),
-        mut gaps: Vec<Vec<Part>>,
-    ) -> Result<Vec<Part>, EncodeError> {
-        let mut parts = self.cx.effects.spare_parts().take();
-        let mut add = |part| match part {
-            protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
-            protocol::Part::Gap { slot, .. } => {
-                parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
-            }
-        };
-        Writer::emit_frame(&mut self.caches.response_buffer, write, &mut add)?;
-        Ok(parts)
     }
 
     #[cold]
@@ -653,18 +665,27 @@ impl Exchange<'_> {
 
     /// Fails the whole request with its API's error response.
     pub fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
-        self.respond_encoded(self.request().api.error_response(frame, code, message));
+        let (api, message) = (self.request().api, message.map(str::to_owned));
+        self.refuse(frame, move |frame| api.error_response(frame, code, message.as_deref()));
     }
 
-    /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
-    pub fn respond_encoded(&mut self, response: Result<Bytes, String>) {
-        match response {
-            Ok(frame) => {
-                let RequestContext { api, version, .. } = *self.request();
-                self.respond_counted(&ErrorTally::of_frame(api.key, version, &frame), frame);
-            }
-            Err(reason) => self.close(Some(&reason)),
-        }
+    /// Sends the length-prefixed response that `build` makes of the request, or closes the
+    /// connection. Another thread does that for a request that may be large.
+    #[cold]
+    pub fn refuse(
+        &mut self,
+        frame: &RequestFrame,
+        build: impl FnOnce(&RequestFrame) -> Result<Bytes, String> + Send + 'static,
+    ) {
+        let (key, elements, frame) =
+            (self.request().api.key, frame.elements_bound(), frame.clone());
+        let work = move |_: Access<'_>| {
+            build(&frame).map(|it| (ErrorTally::of_frame(key, frame.version, &it), it))
+        };
+        compute(self, elements, work, |exchange, response| match response {
+            Ok((errors, frame)) => exchange.respond_counted(&errors, frame),
+            Err(reason) => exchange.close(Some(&reason)),
+        });
     }
 
     /// Responds with an encoded frame whose errors have been counted.
@@ -692,6 +713,23 @@ impl Exchange<'_> {
     pub fn set_response_version(&mut self, version: i16) {
         self.requests.server_mut().set_response_version(self.id, version);
     }
+}
+
+/// Appends the frame that `write` produces to `parts`, and fills its gaps.
+fn encode_frame(
+    buffer: &mut Vec<u8>,
+    write: &dyn Fn(&mut Writer),
+    gaps: &mut [Vec<Part>],
+    mut parts: Vec<Part>,
+) -> Result<Vec<Part>, EncodeError> {
+    let mut add = |part| match part {
+        protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
+        protocol::Part::Gap { slot, .. } => {
+            parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
+        }
+    };
+    Writer::emit_frame(buffer, write, &mut add)?;
+    Ok(parts)
 }
 
 fn access<'a>(cx: &'a Context<'_>, request: &'a RequestContext, audit: &'a AuditLog) -> Access<'a> {

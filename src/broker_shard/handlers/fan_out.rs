@@ -6,13 +6,17 @@ use protocol::{ErrorCode, Request};
 use shard_messages::typed::TypedRequest;
 use shard_messages::{CoordinatorRequest, Operation, OperationOutput, PartitionKey};
 
-use crate::handlers::exchange::offload::{compute, offload};
+use crate::handlers::exchange::offload::{compute, is_large, offload};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::gather::{Gather, Outcomes};
 use crate::handlers::routes;
 
 /// How long owners have, after a timeout, to report the partitions that did succeed.
 const EXPIRY_GRACE: Duration = Duration::from_millis(200);
+
+/// An owner gets further parts only after it has replied to this many, because it accepts and
+/// returns a message in one step. It is far more than a shard has replicas, so it takes repeats.
+const PARTS_PER_MESSAGE: usize = 65_536;
 
 /// The part of a request that concerns one partition.
 pub trait Part: Sized + 'static {
@@ -96,13 +100,12 @@ pub type Locate<'a> = &'a dyn Fn(&str, PartitionIndex) -> Result<Location, Error
 /// index, its location and its operation. It runs on another thread if they are many.
 pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, O: TypedRequest<Operation>>(
     exchange: &mut Exchange<'_>,
-    topics: impl IntoIterator<Item = (N, Vec<Q>)>,
+    topics: Vec<(N, Vec<Q>)>,
     route_partition: impl Fn(Locate<'_>, &N, &Q) -> (i32, Result<(Location, O), ErrorCode>)
     + Send
     + 'static,
     finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, Q, O::Reply>) + 'static,
 ) {
-    let topics = Vec::from_iter(topics);
     let count = topics.iter().map(|(_, partitions)| partitions.len()).sum();
     let route_all = move |locate: Locate<'_>, topics: &[(N, Vec<Q>)]| {
         let mut routed = Gather::default();
@@ -121,7 +124,7 @@ pub fn fan_out_topics<N: Send + 'static, Q: Send + 'static, O: TypedRequest<Oper
             finish(exchange, TopicOutcomes { topics, outcomes, unpack: O::unpack });
         });
     };
-    if count <= exchange.caches.inline_elements_max {
+    if !is_large(exchange, count) {
         let routed = route_all(&|topic, index| exchange.locate(topic, index), &topics);
         return send_all(exchange, routed, topics);
     }
@@ -184,7 +187,7 @@ fn send<L: 'static, P: Part, F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome
     mut replies: Gather<L, P, P::Outcome>,
     finish: F,
 ) {
-    for (owner, parts) in replies.take_parts() {
+    for (owner, parts) in replies.take_pieces(PARTS_PER_MESSAGE) {
         exchange.send::<FanOut<L, P, F>>(owner, parts.into());
     }
     // This shard's own parts are handled later in this step, so they wait too.
@@ -225,6 +228,10 @@ where
         mut reply: Vec<P::Outcome>,
     ) {
         self.replies.on_reply(from, &mut reply);
+        let parts = self.replies.take_piece(from, PARTS_PER_MESSAGE);
+        if !parts.is_empty() {
+            exchange.send::<Self>(from, parts.into());
+        }
         self.advance(exchange);
     }
 
@@ -292,10 +299,30 @@ mod tests {
     }
 
     #[test]
+    fn an_owner_with_too_many_parts_gets_them_in_pieces() {
+        let mut routed = Gather::default();
+        for (offset, owner) in [0, 1, 0, 0, 0, 0].into_iter().enumerate() {
+            routed.add((), Ok((ShardId(owner), part(offset as i64))), Vec::new);
+        }
+        let (mut sent, mut sizes) = (Vec::from_iter(routed.take_pieces(2)), Vec::new());
+        while !routed.is_complete() {
+            let (owner, parts) = sent.remove(0);
+            sizes.push(parts.len());
+            routed.on_reply(owner, &mut parts.iter().map(deleted).collect());
+            sent.extend(Some((owner, routed.take_piece(owner, 2))).filter(|it| !it.1.is_empty()));
+        }
+        assert_eq!(sizes, [2, 1, 2, 1]);
+        let unpack = <DeleteRecords as TypedRequest<Operation>>::unpack;
+        let offsets = routed.into_outcomes().map(|((), it)| unpack(it.unwrap()).0);
+        assert!(offsets.eq(0..6));
+    }
+
+    #[test]
     #[should_panic(expected = "too few outcomes")]
     fn an_owner_that_leaves_something_out_is_a_bug() {
         let mut replies = Gather::default();
         (0..2).for_each(|it| replies.add((), Ok((ShardId(0), part(it))), Vec::new));
+        replies.take_parts().for_each(drop);
         replies.on_reply(ShardId(0), &mut vec![deleted(&part(1))]);
     }
 }

@@ -35,6 +35,16 @@ struct Owner<P> {
     last: Option<usize>,
 }
 
+impl<P> Owner<P> {
+    /// The last parts go first, because outcomes are assigned from the end.
+    fn take_piece(&mut self, limit: usize) -> Vec<P> {
+        match self.unsent.len().saturating_sub(limit) {
+            0 => std::mem::take(&mut self.unsent),
+            kept => self.unsent.split_off(kept),
+        }
+    }
+}
+
 impl<L, P, T> Gather<L, P, T> {
     pub(super) fn reserve(&mut self, parts: usize) {
         self.slots.reserve(parts);
@@ -68,22 +78,36 @@ impl<L, P, T> Gather<L, P, T> {
         self.owners.iter_mut().map(|owner| (owner.shard, std::mem::take(&mut owner.unsent)))
     }
 
-    /// Moves one owner's outcomes out of `outcomes`.
+    /// Takes at most `limit` parts of each owner.
+    pub(super) fn take_pieces(&mut self, limit: usize) -> impl Iterator<Item = (ShardId, Vec<P>)> {
+        self.owners.iter_mut().map(move |owner| (owner.shard, owner.take_piece(limit)))
+    }
+
+    /// Takes at most `limit` further parts of an owner that has replied.
+    pub(super) fn take_piece(&mut self, owner: ShardId, limit: usize) -> Vec<P> {
+        let index = self.find(owner).expect("only an owner replies");
+        self.owners[index].take_piece(limit)
+    }
+
+    /// Moves the outcomes of the parts that an owner was sent out of `outcomes`.
     ///
     /// # Panics
-    /// If their number differs from that of its parts.
+    /// If their number differs from that of those parts.
     #[inline]
     pub(super) fn on_reply(&mut self, from: ShardId, outcomes: &mut Vec<T>) {
         let index = self.find(from).expect("only an owner replies");
-        let mut next = self.owners[index].last.take();
-        while let Some((_, slot)) = next.map(|index| &mut self.slots[index])
+        let owner = &mut self.owners[index];
+        while let Some((_, slot)) = owner.last.map(|index| &mut self.slots[index])
             && let Slot::Sent(previous) = *slot
+            && let Some(outcome) = outcomes.pop()
         {
-            *slot = Slot::Done(outcomes.pop().expect("an owner returned too few outcomes"));
-            next = previous;
+            (*slot, owner.last) = (Slot::Done(outcome), previous);
         }
         assert!(outcomes.is_empty(), "an owner returned too many outcomes");
-        self.owners_left -= 1;
+        if owner.unsent.is_empty() {
+            assert!(owner.last.is_none(), "an owner returned too few outcomes");
+            self.owners_left -= 1;
+        }
     }
 
     /// Gives every unfinished part this outcome.

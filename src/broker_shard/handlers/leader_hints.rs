@@ -39,22 +39,27 @@ pub(super) fn add_to_produce(exchange: &Exchange<'_>, response: &mut ProduceResp
     });
 }
 
-/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
-pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse) {
+/// Adds hints to those partitions at the positions `refused` that failed with
+/// `NOT_LEADER_OR_FOLLOWER` or `FENCED_LEADER_EPOCH`.
+pub(super) fn add_to_fetch(
+    exchange: &Exchange<'_>,
+    response: &mut FetchResponse,
+    refused: &[(usize, usize)],
+) {
     let mut hints = Hints::new(exchange, FETCH_FIRST_VERSION);
-    for topic in &mut response.responses {
-        for row in &mut topic.partitions {
-            let (name, index) = ((&*topic.topic, topic.topic_id), row.partition_index);
-            let has_hint = match row.error_code {
-                ErrorCode::NOT_LEADER_OR_FOLLOWER => {
-                    dismissal::on_refusal(exchange, name, index).is_none()
-                }
-                other => other == ErrorCode::FENCED_LEADER_EPOCH,
-            };
-            if let Some(hints) = hints.as_mut().filter(|_| has_hint) {
-                let hint = &mut row.current_leader;
-                (hint.leader_id, hint.leader_epoch) = hints.leader_of(topic.topic_id, index);
+    for &(topic, row) in refused {
+        let topic = &mut response.responses[topic];
+        let row = &mut topic.partitions[row];
+        let (name, index) = ((&*topic.topic, topic.topic_id), row.partition_index);
+        let has_hint = match row.error_code {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+                dismissal::on_refusal(exchange, name, index).is_none()
             }
+            other => other == ErrorCode::FENCED_LEADER_EPOCH,
+        };
+        if let Some(hints) = hints.as_mut().filter(|_| has_hint) {
+            let hint = &mut row.current_leader;
+            (hint.leader_id, hint.leader_epoch) = hints.leader_of(topic.topic_id, index);
         }
     }
     let Some(hints) = hints else { return };

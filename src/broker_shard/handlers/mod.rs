@@ -224,7 +224,7 @@ impl Handlers {
         } else if exchange.has_authorizer() && !api.is_forwarded() && !api.admits(exchange.access())
         {
             // The controller authorizes forwarded requests, by ACLs that may be newer.
-            exchange.respond_encoded(api.denial(&frame));
+            exchange.refuse(&frame, |frame| api.denial(frame));
         } else {
             apis.start(exchange, frame);
             return true;

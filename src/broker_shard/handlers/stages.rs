@@ -2,6 +2,7 @@
 
 use base::{Duration, ShardId};
 use broker_replicas::mail::LARGE_STEP_ITEMS;
+use io_api::Tunable;
 use shard_messages::Fetched;
 use shard_messages::typed::NoRequest;
 
@@ -9,6 +10,9 @@ use super::exchange::{Continuation, Exchange};
 
 /// Any pause ends the turn.
 pub const TURN_PAUSE: Duration = Duration::from_micros(1);
+
+/// Authorizing and looking up this many topics takes about a millisecond.
+const ITEMS_PER_SLICE: Tunable = Tunable::new("visited items", 1, 4_096);
 
 type Stage = Box<dyn FnOnce(&mut Exchange<'_>)>;
 
@@ -24,6 +28,40 @@ pub fn next_stage(
     } else {
         stage(exchange);
     }
+}
+
+/// Calls `visit` for each item and then `finish`: at once if the items are few, and otherwise in
+/// slices, which replace the request's timer. It is for work that needs the shard's state.
+#[inline]
+pub fn visit_in_slices<I: ExactSizeIterator + 'static, S: 'static>(
+    exchange: &mut Exchange<'_>,
+    mut items: I,
+    mut state: S,
+    visit: impl Fn(&mut Exchange<'_>, &mut S, I::Item) + 'static,
+    finish: impl FnOnce(&mut Exchange<'_>, S) + 'static,
+) {
+    for item in items.by_ref().take(ITEMS_PER_SLICE.count(exchange.cx.setup.tuning)) {
+        visit(exchange, &mut state, item);
+    }
+    if items.len() == 0 {
+        return finish(exchange, state);
+    }
+    exchange.keep_after_disconnect();
+    stage_after(exchange, TURN_PAUSE, |it| visit_in_slices(it, items, state, visit, finish));
+}
+
+/// [`visit_in_slices`] that collects a result for each item.
+pub fn map_in_slices<T: 'static, U: 'static>(
+    exchange: &mut Exchange<'_>,
+    items: Vec<T>,
+    map: impl Fn(&mut Exchange<'_>, T) -> U + 'static,
+    finish: impl FnOnce(&mut Exchange<'_>, Vec<U>) + 'static,
+) {
+    let results = Vec::with_capacity(items.len());
+    let visit = move |exchange: &mut Exchange<'_>, results: &mut Vec<U>, item| {
+        results.push(map(exchange, item));
+    };
+    visit_in_slices(exchange, items.into_iter(), results, visit, finish);
 }
 
 /// Runs a stage after a delay. Replies of shards are ignored from now on.

@@ -1,4 +1,4 @@
-//! Requests of which another thread computes a stage.
+//! Requests of which another thread, or a later turn, computes a stage.
 
 use base::Token;
 
@@ -15,10 +15,16 @@ impl<S: Default> Server<S> {
         entry.charged_bytes += bytes;
         entry.holds += 1;
         self.budget.charge(entry.account, bytes);
+        self.keep_after_disconnect(request);
+        bytes
+    }
+
+    /// Lets a write that has begun, but has not reached its owners yet, outlast its connection.
+    pub fn keep_after_disconnect(&mut self, request: Token) {
+        let entry = self.requests.get(request).expect("the request is pending");
         if continues_after_disconnect(entry.context.api.key) {
             let connection = self.connections.get_mut(entry.connection);
             connection.expect("it outlives its requests").let_outlive_socket(request);
         }
-        bytes
     }
 }

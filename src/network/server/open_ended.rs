@@ -13,6 +13,14 @@ impl<S: Default> Server<S> {
         self.connections.get_mut(token).expect("it outlives its requests").set_open_ended();
     }
 
+    /// Whether [`Self::set_open_ended`] applies to the pending request.
+    #[inline]
+    pub fn is_open_ended(&self, request: Token) -> bool {
+        let connection =
+            self.requests.get(request).and_then(|it| self.connections.get(it.connection));
+        connection.is_some_and(|it| it.is_streaming())
+    }
+
     /// Sends a response to an open-ended request, which stays pending. The machine limits how many
     /// it sends, because no request is admitted for them.
     pub fn respond_and_continue(&mut self, request: Token, parts: Vec<Part>) {

@@ -1,12 +1,13 @@
 //! Moves the pure work on a large request or response to another thread (decision 0043).
 //!
 //! Each request has at most one computation, and stays charged until that has ended. The memory
-//! budget therefore limits the driver's queue.
+//! budget therefore limits the driver's queue. What is only freed there is no longer charged, but
+//! it precedes the computations of later requests.
 
 use std::any::Any;
 
 use acl::Access;
-use base::ShardId;
+use base::{ShardId, Token};
 use io_api::{Computation, Effect, Tunable};
 use shard_messages::Fetched;
 use shard_messages::typed::NoRequest;
@@ -25,16 +26,32 @@ pub fn compute<T: Send + 'static>(
     work: impl FnOnce(Access<'_>) -> T + Send + 'static,
     then: impl FnOnce(&mut Exchange<'_>, T) + 'static,
 ) {
-    if elements > exchange.caches.inline_elements_max {
+    if is_large(exchange, elements) {
         return offload(exchange, elements, work, then);
     }
     let result = work(exchange.access());
     then(exchange, result);
 }
 
+/// Whether work on this many elements belongs on another thread.
+#[inline]
+pub fn is_large(exchange: &Exchange<'_>, elements: usize) -> bool {
+    elements > exchange.caches.inline_elements_max
+}
+
+/// Frees a value with this many elements, on another thread if they are many. The request does not
+/// wait for that, and may have ended.
+#[inline]
+pub fn free(exchange: &mut Exchange<'_>, elements: usize, value: impl Send + 'static) {
+    if is_large(exchange, elements) {
+        let work = Computation::new(Token::NONE, move || drop(value));
+        exchange.cx.effects.push(Effect::Compute(work));
+    }
+}
+
 /// [`compute`] on another thread, however few the elements are.
 #[cold]
-pub(crate) fn offload<T: Send + 'static>(
+pub fn offload<T: Send + 'static>(
     exchange: &mut Exchange<'_>,
     elements: usize,
     work: impl FnOnce(Access<'_>) -> T + Send + 'static,
@@ -70,6 +87,10 @@ impl Continuation for Computing {
     }
 
     fn on_update(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, _: Vec<Fetched>) {
+        exchange.wait(self);
+    }
+
+    fn on_tls_validated(self: Box<Self>, exchange: &mut Exchange<'_>, _: Result<(), String>) {
         exchange.wait(self);
     }
 

@@ -150,7 +150,7 @@ impl Sessions {
         if cached.by_id != by_id {
             return Err(SessionError::TopicIdMismatch);
         }
-        if changed.len() > self.weight_max {
+        if changed.len().max(forgotten.len()) > self.weight_max {
             self.close(id);
             return Err(SessionError::NotFound);
         }

@@ -124,6 +124,39 @@ fn share_requests_for_many_partitions_take_several_turns() {
         .for_each(|it| topic.partitions.push_mut(Default::default()).partition_index = it);
     assert_eq!(world.round_trip(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
     assert_eq!(stages(&mut world), 3, "routing, building the response and encoding it");
+
+    // The cluster has one partition.
+    for (count, expected) in
+        [(8_193, ErrorCode::NONE), (8_194, ErrorCode::SHARE_SESSION_LIMIT_REACHED)]
+    {
+        let partitions = &mut fetch.topics[0].partitions;
+        partitions.resize(count, partitions[0].clone());
+        assert_eq!(world.round_trip(1, &fetch).error_code, expected, "{count} partitions");
+    }
+}
+
+#[test]
+fn the_topics_of_a_commit_are_authorized_in_slices() {
+    let mut world = world_with_topic(1);
+    world.create_topic("__consumer_offsets", 1);
+    assert_eq!(crate::coordinators::committed(&mut world, 0), None);
+    let mut commit = OffsetCommitRequest { group_id: "0".into(), ..Default::default() };
+    for name in (0..5_000).map(|it| format!("unknown-{it}")).chain(["t".to_owned()]) {
+        let topic = commit.topics.push_mut(Default::default());
+        topic.name = name.into();
+        topic.partitions.push_mut(Default::default()).committed_offset = 7;
+    }
+    let topics = world.round_trip(8, &commit).topics;
+    assert!(topics.iter().map(|it| &it.name).eq(commit.topics.iter().map(|it| &it.name)));
+    let written = topics.iter().filter(|it| it.partitions[0].error_code == ErrorCode::NONE);
+    assert_eq!(Vec::from_iter(written.map(|it| &*it.name)), ["t"]);
+    assert_eq!(crate::coordinators::committed(&mut world, 0), Some(7));
+
+    commit.topics[5_000].partitions[0].committed_offset = 8;
+    let abandoned = world.send(8, &commit);
+    world.hang_up(abandoned);
+    (0..10).for_each(|_| world.pause());
+    assert_eq!(crate::coordinators::committed(&mut world, 0), Some(8), "after a disconnect");
 }
 
 #[test]

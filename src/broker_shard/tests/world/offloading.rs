@@ -93,14 +93,15 @@ fn no_step_of_a_large_offset_fetch_runs_on_the_shard() {
 fn a_wide_fetch_is_decoded_and_encoded_on_another_thread() {
     let mut world = world();
     let from = Vec::from_iter((0..ELEMENTS).rev().map(|index| (index, 0)));
-    for (version, expected) in [(12, "decoding and encoding"), (10, "the encoder declines")] {
+    // It is decoded, freed, truncated and encoded. An old version is converted before that.
+    for (version, expected) in [(12, 4), (10, 5)] {
         let response = world.round_trip(version, &client::fetch_all("t", &from, 0));
         let rows = &response.responses[0].partitions;
         assert!(rows.iter().map(|it| it.partition_index).eq((0..ELEMENTS).rev()));
         let (known, unknown) = rows.split_last().expect("a row");
         assert!(unknown.iter().all(|it| it.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         assert_eq!(client::values(known), ["first"]);
-        assert_eq!(computations(&mut world), 2, "{expected}");
+        assert_eq!(computations(&mut world), expected, "version {version}");
     }
     assert_eq!(world.held(), [""; 0]);
 }
@@ -189,4 +190,38 @@ fn long_lists_of_acls_and_quotas_are_built_on_another_thread() {
     assert_eq!(computations(&mut world), 1);
     let entries = world.round_trip(1, &DescribeClientQuotasRequest::default()).entries;
     assert_eq!((entries.map(|it| it.len()), computations(&mut world)), (Some(4_200), 1));
+}
+
+#[test]
+fn a_query_with_more_parts_than_a_message_holds_gets_every_result() {
+    let mut world = world();
+    let mut request = client::list_offsets("t", 0, -1);
+    let (partitions, timestamps) = (&mut request.topics[0].partitions, [-1, -2, -2]);
+    *partitions = vec![partitions[0].clone(); 70_000];
+    partitions.iter_mut().zip(timestamps.iter().cycle()).for_each(|(it, at)| it.timestamp = *at);
+    let response = world.round_trip(7, &request);
+    let offsets = response.topics[0].partitions.iter().map(|it| it.offset);
+    assert!(offsets.eq([1, 0, 0].into_iter().cycle().take(70_000)));
+    assert_eq!(world.held(), [""; 0]);
+}
+
+#[test]
+fn a_wide_fetch_reads_a_repeated_partition_once_from_its_last_position() {
+    let mut world = world();
+    let mut from = vec![(0, 1); ELEMENTS as usize];
+    from.extend([(1, 0), (0, 0)]);
+    let response = world.round_trip(12, &client::fetch_all("t", &from, 0));
+    let [known, unknown] = &response.responses[0].partitions[..] else { panic!("two rows") };
+    assert_eq!((client::values(known), unknown.partition_index), (vec!["first".to_owned()], 1));
+}
+
+#[test]
+fn a_large_request_is_refused_on_another_thread() {
+    let mut world = world();
+    let from = Vec::from_iter((0..ELEMENTS).map(|index| (index, 0)));
+    let mut request = client::fetch_all("t", &from, 0);
+    (request.session_id, request.session_epoch) = (7, 1);
+    assert_eq!(world.round_trip(12, &request).error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+    assert_eq!(computations(&mut world), 3, "decoding, refusing and freeing");
+    assert_eq!(world.held(), [""; 0]);
 }

@@ -2,6 +2,7 @@
 
 use std::vec::IntoIter;
 
+use acl::Access;
 use base::{LeaderEpoch, NodeId, PartitionIndex, ShardId};
 use broker_codecs::{FetchKey, FetchPosition, FetchResults, TOPIC_ID_FIRST_VERSION, TopicKey};
 use broker_replicas::fetch_cache::Priority;
@@ -14,6 +15,7 @@ use shard_messages::{
 use super::caller::is_plausible;
 use super::response::{self, apply_max_bytes};
 use super::{authorize, locate, locate_as, repetition};
+use crate::handlers::exchange::offload::{compute, free, is_large};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Route};
 use crate::handlers::pending_fetch::Wait;
@@ -188,7 +190,10 @@ impl FullFetch {
         if end < partitions.len() {
             return next_stage(exchange, partitions.len(), |it| self.route(it, partitions));
         }
-        exchange.caches.spare_fetches.positions.recycle(partitions);
+        match is_large(exchange, end) {
+            true => free(exchange, end, partitions),
+            false => exchange.caches.spare_fetches.positions.recycle(partitions),
+        }
         if self.mode.is_consumer() {
             let routes = self.by_owner.iter().map(|(_, index)| self.entries[*index].route);
             exchange.count_poll(|_| routes.filter_map(|it| Some(it.ok()?.0.topic)).collect());
@@ -295,7 +300,7 @@ impl FullFetch {
         owners
     }
 
-    fn finish(mut self, exchange: &mut Exchange<'_>) {
+    fn finish(self, exchange: &mut Exchange<'_>) {
         if self.mode.is_consumer() && !exchange.admit_fetch() {
             return response::send_empty(exchange, NO_SESSION);
         }
@@ -308,14 +313,20 @@ impl FullFetch {
             let connection = exchange.request().socket;
             exchange.caches.sessions.implicit.expect_repetition(connection, self.entries.len());
         }
-        let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
-        apply_max_bytes(results, self.mode.bytes_max, exchange.cached_bytes_max(&self.mode));
         let (session_id, count) = (self.create_session(exchange), self.entries.len());
-        let partitions = exchange.caches.spare_fetches.results.take_for(count);
-        let Self { entries, mode: FetchMode { read_committed, follower, .. }, .. } = self;
-        let results = FetchResults { session_id, read_committed, partitions };
-        next_stage(exchange, count, move |exchange| {
-            respond(exchange, entries.into_iter(), results, follower.is_some());
+        let (cached_bytes_max, mut entries) = (exchange.cached_bytes_max(&self.mode), self.entries);
+        let FetchMode { read_committed, follower, bytes_max, .. } = self.mode;
+        let truncate = move |_: Access<'_>| {
+            let results = entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
+            apply_max_bytes(results, bytes_max, cached_bytes_max);
+            entries
+        };
+        compute(exchange, count, truncate, move |exchange, entries| {
+            let partitions = exchange.caches.spare_fetches.results.take_for(count);
+            let results = FetchResults { session_id, read_committed, partitions };
+            next_stage(exchange, count, move |exchange| {
+                respond(exchange, entries.into_iter(), results, follower.is_some());
+            });
         });
     }
 
@@ -360,13 +371,7 @@ fn respond(
     if rest.len() > 0 {
         return next_stage(exchange, count, move |it| respond(it, rest, results, is_replica));
     }
-    if count > exchange.caches.inline_elements_max {
-        return response::send_later(exchange, results, is_replica);
-    }
-    next_stage(exchange, count, move |exchange| {
-        response::send(exchange, &results, is_replica);
-        exchange.caches.spare_fetches.results.recycle(results.partitions);
-    });
+    next_stage(exchange, count, move |exchange| response::send_any(exchange, results, is_replica));
 }
 
 /// `None` while this broker's metadata may lack the registration of a restarted follower. Its

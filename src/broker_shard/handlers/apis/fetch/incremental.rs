@@ -435,5 +435,5 @@ pub(super) fn current<'a>(exchange: &'a mut Exchange<'_>, id: i32) -> &'a mut Se
 
 pub(super) fn fail(exchange: &mut Exchange<'_>, error: SessionError) {
     let response = FetchResponse { error_code: error.code(), ..Default::default() };
-    exchange.respond_with_gaps::<FetchRequest>(&response, Vec::new());
+    exchange.respond::<FetchRequest>(response);
 }

@@ -13,9 +13,9 @@ mod takeover;
 use std::mem::take;
 
 use acl::{Access, Operation, Resource};
-use base::{Duration, PartitionIndex, ShardId, TopicId};
+use base::{Duration, Map, PartitionIndex, ShardId, TopicId};
 use broker_codecs::{
-    Fetch, FetchKey, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey,
+    Fetch, FetchKey, FetchPosition, FetchResults, ListedResults, TOPIC_ID_FIRST_VERSION, TopicKey,
 };
 use broker_replicas::context::Context;
 use broker_replicas::mail::LARGE_STEP_ITEMS;
@@ -27,7 +27,7 @@ use self::caller::{Caller, is_kafka_broker};
 use super::{Api, Refusal};
 use crate::handlers::audit::Audit;
 use crate::handlers::exchange::Exchange;
-use crate::handlers::exchange::offload::offload;
+use crate::handlers::exchange::offload::{free, offload};
 use crate::handlers::fetch_sessions::{FINAL_EPOCH, FetchContext, NO_SESSION, Route, SessionError};
 use crate::handlers::pending_fetch::{Delivery, StreamedFetch, Wait};
 use crate::handlers::stages::next_stage;
@@ -81,20 +81,28 @@ fn decode_or_offload(
     if let Some(result) = frame.decode_within(elements_max, |it| request.decode(it)) {
         return result.map(|()| true);
     }
-    // An incremental fetch is routed at once. Its epoch precedes its partitions.
-    if take(request).session_epoch > 0 {
-        return request.decode(frame).map(|()| true);
-    }
     let (elements, frame, mut request) = (frame.elements_bound(), frame.clone(), Fetch::default());
-    let decode = move |_: Access<'_>| request.decode(&frame).map(|()| (frame, request));
+    let decode = move |_: Access<'_>| {
+        request.decode(&frame)?;
+        remove_repeats(&mut request.partitions);
+        Ok((frame, request))
+    };
     offload(exchange, elements, decode, |exchange, result| match result {
         Ok((frame, mut request)) => {
             route(exchange, &frame, &mut request);
             exchange.charge_decoded(frame.decoded_elements());
+            free(exchange, request.partitions.len() + request.forgotten.len(), request);
         }
         Err(error) => exchange.close_malformed(error),
     });
     Ok(false)
+}
+
+/// An owner reads its partitions in one step, which repeats could make arbitrarily long. As in
+/// Kafka, a partition keeps its first place and its last position.
+fn remove_repeats(partitions: &mut Vec<(FetchKey, FetchPosition)>) {
+    let mut last = Map::from_iter(partitions.iter().cloned());
+    partitions.retain_mut(|(key, position)| last.remove(key).map(|it| *position = it).is_some());
 }
 
 fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch) {
@@ -110,7 +118,7 @@ fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &mut Fetch)
     };
     let Some(caller) = caller else {
         let results = reject_all(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        return response::send(exchange, &results, false);
+        return response::send_any(exchange, results, false);
     };
     if let Caller::Follower(follower) = caller
         && request.received.is_none()

@@ -4,7 +4,9 @@ use std::borrow::Borrow;
 
 use acl::Access;
 use base::Duration;
-use broker_codecs::{Encoder, FetchKey, FetchResults, ListedResults, ListedState, TopicKey};
+use broker_codecs::{
+    Encoder, FetchKey, FetchResults, ListedResults, ListedState, TopicKey, may_need_hint,
+};
 use io_api::Part;
 use network::{ErrorTally, RequestContext, TopicAccess};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
@@ -12,8 +14,8 @@ use shard_messages::Fetched;
 use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
-use crate::handlers::exchange::offload::offload;
-use crate::handlers::stages::stage_after;
+use crate::handlers::exchange::offload::{is_large, offload};
+use crate::handlers::stages::{stage_after, visit_in_slices};
 use crate::handlers::{dismissal, leader_hints};
 
 const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
@@ -49,13 +51,10 @@ pub(super) fn send<T: Borrow<Fetched>>(
     results: &FetchResults<T>,
     is_replica: bool,
 ) {
-    // A session keeps the epochs of requests that had a newer version.
-    if exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION
-        && results.partitions.iter().any(|(_, fetched)| fetched.borrow().diverging().is_some())
-    {
+    if needs_newer_version(exchange.request().version, results) {
         let (session_id, error_code) = (results.session_id, ErrorCode::UNSUPPORTED_VERSION);
         let response = FetchResponse { session_id, error_code, ..Default::default() };
-        return exchange.respond_with_gaps::<FetchRequest>(&response, Vec::new());
+        return exchange.respond::<FetchRequest>(response);
     }
     let mut failures = 0;
     if !is_replica || exchange.cx.setup.report_interval.is_some() {
@@ -65,7 +64,8 @@ pub(super) fn send<T: Borrow<Fetched>>(
             count(exchange, topic, traffic);
         }
     }
-    let delay = if failures > 0 && !is_replica { error_delay(exchange, results) } else { None };
+    let delay =
+        if failures > 0 && !is_replica { error_delay(exchange, Errors::of(results)) } else { None };
     if failures > 0 && delay.is_none() && results.is_direct(exchange.request().version) {
         let codes = results.partitions.iter().map(|(_, it)| it.borrow().error);
         exchange.count_error_codes(&Vec::from_iter(codes.filter(|it| it.is_error())));
@@ -75,62 +75,144 @@ pub(super) fn send<T: Borrow<Fetched>>(
     {
         return;
     }
-    let (mut response, gaps) = results.to_response();
-    if dismissal::review_fetch(exchange, &mut response, has_records(results)) {
-        return exchange.close(None);
+    Generated::of(results).send(exchange, delay);
+}
+
+/// A session keeps the epochs of requests that had a newer version.
+fn needs_newer_version<T: Borrow<Fetched>>(version: i16, results: &FetchResults<T>) -> bool {
+    version < DIVERGING_EPOCH_FIRST_VERSION
+        && results.partitions.iter().any(|(_, fetched)| fetched.borrow().diverging().is_some())
+}
+
+/// A response that the direct codec does not take.
+struct Generated {
+    response: FetchResponse,
+    gaps: Vec<Vec<Part>>,
+    /// The positions of the partitions that failed because of their leader or its epoch.
+    refused: Vec<(usize, usize)>,
+    has_records: bool,
+}
+
+impl Generated {
+    #[cold]
+    fn of<T: Borrow<Fetched>>(results: &FetchResults<T>) -> Self {
+        let ((response, gaps), mut refused) = (results.to_response(), Vec::new());
+        for (index, topic) in response.responses.iter().enumerate() {
+            let rows = topic.partitions.iter().enumerate();
+            let rows = rows.filter(|(_, it)| may_need_hint(it.error_code));
+            refused.extend(rows.map(|(row, _)| (index, row)));
+        }
+        Self { response, gaps, refused, has_records: has_records(results) }
     }
-    leader_hints::add_to_fetch(exchange, &mut response);
-    let respond = move |exchange: &mut Exchange<'_>| {
-        exchange.respond_with_gaps::<FetchRequest>(&response, gaps)
-    };
-    match delay {
-        Some(delay) => stage_after(exchange, delay, respond),
-        None => respond(exchange),
+
+    #[cold]
+    fn send(self, exchange: &mut Exchange<'_>, delay: Option<Duration>) {
+        let Self { mut response, gaps, refused, has_records } = self;
+        if dismissal::review_fetch(exchange, &mut response, &refused, has_records) {
+            return exchange.close(None);
+        }
+        leader_hints::add_to_fetch(exchange, &mut response, &refused);
+        let respond = |it: &mut Exchange<'_>| it.respond_with_gaps::<FetchRequest>(response, gaps);
+        match delay {
+            Some(delay) => stage_after(exchange, delay, respond),
+            None => respond(exchange),
+        }
     }
 }
 
-/// For how long a consumer's response with errors is held back, because a quick one would harm it.
-#[cold]
-fn error_delay<T: Borrow<Fetched>>(
-    exchange: &Exchange<'_>,
-    results: &FetchResults<T>,
-) -> Option<Duration> {
-    let errors = || results.partitions.iter().map(|(_, it)| it.borrow().error);
-    // The other brokers must learn of the new leader epoch first. franz-go asks one of them for
-    // metadata at once, and after an outdated answer not for 5 s.
-    if errors().any(|it| it == ErrorCode::FENCED_LEADER_EPOCH) {
-        return Some(ERROR_DELAY);
+/// What the errors of a response mean for its consumer.
+#[derive(Clone, Copy)]
+enum Errors {
+    Harmless,
+    /// The other brokers must learn of the new leader epoch first. franz-go asks one of them for
+    /// metadata at once, and after an outdated answer not for 5 s.
+    Fenced,
+    /// Java and franz-go can repeat the same fetch without a pause.
+    WithoutProgress,
+}
+
+impl Errors {
+    #[cold]
+    fn of<T: Borrow<Fetched>>(results: &FetchResults<T>) -> Self {
+        let errors = || results.partitions.iter().map(|(_, it)| it.borrow().error);
+        if errors().any(|it| it == ErrorCode::FENCED_LEADER_EPOCH) {
+            Self::Fenced
+        } else if has_records(results)
+            || errors().all(|it| !it.is_error())
+            || errors().any(|it| it == ErrorCode::OFFSET_OUT_OF_RANGE)
+        {
+            Self::Harmless
+        } else {
+            Self::WithoutProgress
+        }
     }
-    // After any error but this one, Java and franz-go can repeat the same fetch without a pause.
-    let makes_progress =
-        has_records(results) || errors().any(|it| it == ErrorCode::OFFSET_OUT_OF_RANGE);
+}
+
+/// For how long a consumer's response is held back, because a quick one would harm it.
+#[cold]
+fn error_delay(exchange: &Exchange<'_>, errors: Errors) -> Option<Duration> {
     let waited = exchange.cx.now.mono.since(exchange.request().received_at);
-    ERROR_DELAY.checked_sub(waited).filter(|_| !makes_progress)
+    match errors {
+        Errors::Harmless => None,
+        Errors::Fenced => Some(ERROR_DELAY),
+        Errors::WithoutProgress => ERROR_DELAY.checked_sub(waited),
+    }
 }
 
 fn has_records<T: Borrow<Fetched>>(results: &FetchResults<T>) -> bool {
     results.partitions.iter().any(|(_, it)| it.borrow().bytes > 0)
 }
 
-/// [`send`] after another thread has encoded and freed the results, if the direct codec takes them.
+/// [`send`] for results of any number.
+pub(super) fn send_any(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
+    if is_large(exchange, results.partitions.len()) {
+        return send_later(exchange, results, is_replica);
+    }
+    send(exchange, &results, is_replica);
+    exchange.caches.spare_fetches.results.recycle(results.partitions);
+}
+
+/// A large response, as far as another thread can prepare it.
+enum Prepared {
+    Encoded(Vec<Part>, ErrorTally),
+    Generated(Generated, Errors),
+}
+
+/// [`send`] after another thread has converted and freed the results.
 #[cold]
-pub(super) fn send_later(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
+fn send_later(exchange: &mut Exchange<'_>, results: FetchResults, is_replica: bool) {
     let RequestContext { version, correlation_id, .. } = *exchange.request();
     let (elements, mut parts) = (results.partitions.len(), Vec::new());
-    let encode = move |_: Access<'_>| {
-        if !results.encode((version, correlation_id), &mut Encoder::default(), &mut parts) {
+    let prepare = move |_: Access<'_>| {
+        if needs_newer_version(version, &results) {
             return Err(results);
         }
-        let errors = ErrorTally::from_iter(results.partitions.iter().map(|(_, it)| it.error));
         let topics = results.topics().map(|(key, it)| (key.clone(), traffic_of(it, is_replica)));
-        Ok((parts, errors, Vec::from_iter(topics)))
+        let errors = results.partitions.iter().map(|(_, it)| it.error);
+        let prepared =
+            match results.encode((version, correlation_id), &mut Encoder::default(), &mut parts) {
+                true => Prepared::Encoded(parts, ErrorTally::from_iter(errors)),
+                false => Prepared::Generated(Generated::of(&results), Errors::of(&results)),
+            };
+        Ok((Vec::from_iter(topics), prepared))
     };
-    offload(exchange, elements, encode, move |exchange, encoded| match encoded {
-        Ok((parts, errors, topics)) => {
-            topics.into_iter().for_each(|(topic, traffic)| count(exchange, &topic, traffic));
+    let finish = move |exchange: &mut Exchange<'_>, prepared| match prepared {
+        Prepared::Encoded(parts, errors) => {
             exchange.count_tally(&errors);
             exchange.respond_in_parts(parts);
         }
+        Prepared::Generated(response, errors) => {
+            response.send(exchange, error_delay(exchange, errors).filter(|_| !is_replica));
+        }
+    };
+    offload(exchange, elements, prepare, move |exchange, result| match result {
+        Ok((topics, prepared)) => visit_in_slices(
+            exchange,
+            topics.into_iter(),
+            prepared,
+            |exchange, _, (topic, traffic)| count(exchange, &topic, traffic),
+            finish,
+        ),
         Err(results) => send(exchange, &results, is_replica),
     });
 }
