@@ -281,5 +281,10 @@ fn administration(sweep: &mut Sweep<'_>, ids: &[Str]) -> Result<(), String> {
     measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[it in ids] {
         resource_type = 2; resource_name = it.clone();
     } } => UNKNOWN_TOPIC_OR_PARTITION);
+    // The broker separates its loggers from what it forwards.
+    let resources = ids.iter().map(|it| (2, it.clone())).chain([(8, "1".into())]);
+    measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[(kind, name) in resources] {
+        resource_type = kind; resource_name = name;
+    } } => UNKNOWN_TOPIC_OR_PARTITION);
     Ok(())
 }

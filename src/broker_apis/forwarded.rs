@@ -14,7 +14,12 @@ const ENTRY_BYTES: usize = 8;
 
 /// Forwards the request and its response without decoding either.
 pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refusal> {
-    let request = ToQuorum((frame.clone(), exchange.caller()));
+    forward(exchange, frame.clone());
+    Ok(())
+}
+
+pub(crate) fn forward(exchange: &mut Exchange<'_>, frame: RequestFrame) {
+    let request = ToQuorum((frame, exchange.caller()));
     exchange.send_and_wait(exchange.cx.setup.quorum, request, |exchange, response| {
         let frame = match response {
             Ok(frame) => frame,
@@ -25,7 +30,6 @@ pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Resul
         let count = move |_: Access<'_>| (ErrorTally::of_frame(api.key, version, &frame), frame);
         compute(exchange, entries, count, |it, (errors, frame)| it.respond_counted(&errors, frame));
     });
-    Ok(())
 }
 
 /// The controller's response, or the reason to close the connection.

@@ -13,7 +13,8 @@ use broker_shard::handlers::apis::{Api, Refusal};
 use broker_shard::handlers::audit::Audit;
 use broker_shard::handlers::dismissal;
 use broker_shard::handlers::exchange::Exchange;
-use broker_shard::handlers::exchange::offload::compute;
+use broker_shard::handlers::exchange::offload::{compute, free};
+use broker_shard::handlers::stages::visit_in_slices;
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{
@@ -70,7 +71,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
         includes_operations: request.include_topic_authorized_operations,
     };
     let Some(requested) = request.topics else {
-        respond(exchange, response, topics);
+        respond(exchange, response, topics.rows(), topics);
         return Ok(());
     };
     let creates =
@@ -79,17 +80,20 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Refus
         let mut entries = requested_topics(&topics.image, access, &requested);
         let missing = creates.then(|| creatable(access, &mut entries));
         topics.remaining = Remaining::Requested(entries.into_iter());
-        (topics, missing)
+        (topics.rows(), topics, missing.unwrap_or_default())
     };
-    compute(exchange, frame.decoded_elements(), find, |exchange, (topics, missing)| {
-        missing.into_iter().for_each(|names| create_missing(exchange, names));
-        respond(exchange, response, topics);
+    compute(exchange, frame.decoded_elements(), find, |exchange, (rows, topics, missing)| {
+        create_missing(exchange, missing, move |it| respond(it, response, rows, topics));
     });
     Ok(())
 }
 
-fn respond(exchange: &mut Exchange<'_>, mut response: MetadataResponse, mut topics: Topics) {
-    let rows = topics.rows();
+fn respond(
+    exchange: &mut Exchange<'_>,
+    mut response: MetadataResponse,
+    rows: usize,
+    mut topics: Topics,
+) {
     if listing::fits_one_turn(exchange, rows) {
         response.topics = topics.describe_all(exchange.access());
         exchange.respond::<MetadataRequest>(response);
@@ -120,13 +124,27 @@ fn creatable(access: Access<'_>, entries: &mut [Entry]) -> Vec<Str> {
 
 /// Starts to create topics. The response does not wait for the controller. A topic that a policy
 /// refuses stays unknown, as in Kafka: after any other code, a Java consumer stops asking for it.
-fn create_missing(exchange: &mut Exchange<'_>, mut names: Vec<Str>) {
-    names.retain(|name| {
-        let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, name);
-        refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono)
+fn create_missing(
+    exchange: &mut Exchange<'_>,
+    names: Vec<Str>,
+    then: impl FnOnce(&mut Exchange<'_>) + 'static,
+) {
+    let select = |exchange: &mut Exchange<'_>, selected: &mut Vec<Str>, name: Str| {
+        let refused_at = exchange.caches.topic_creator.refused_at(&exchange.cx, &name);
+        if refused_at.is_none_or(|at| at + REFUSAL_BACKOFF <= exchange.cx.now.mono) {
+            selected.push(name);
+        }
+    };
+    let selected = Vec::with_capacity(names.len());
+    visit_in_slices(exchange, names.into_iter(), selected, select, |exchange, names| {
+        if !names.is_empty() {
+            let client_id = exchange.request().client.id.clone();
+            let topics = names.iter().map(|it| &**it);
+            exchange.auto_create(exchange.caller(), client_id.as_deref(), topics);
+            free(exchange, names.len(), names);
+        }
+        then(exchange);
     });
-    let client_id = exchange.request().client.id.clone();
-    exchange.auto_create(exchange.caller(), client_id.as_deref(), names.iter().map(|it| &**it));
 }
 
 fn decoded(frame: &RequestFrame) -> Result<MetadataRequest, DecodeError> {

@@ -30,6 +30,7 @@ use protocol::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 pub(crate) use self::commit::fail_successes;
 pub use self::commit::{CommitSpares, OffsetCommit};
 pub use self::share::{ShareReply, ShareRequest, StateRequests, StateResponses};
+use crate::step_size;
 
 /// From this version on, LeaveGroup names several members, with one result each.
 pub(crate) const LEAVE_VERSION_MEMBERS: i16 = 3;
@@ -234,8 +235,12 @@ impl GroupReply {
     /// The groups, members, topics and offsets that a response lists: a measure of its work.
     pub fn entries(&self) -> usize {
         match self {
-            Self::Commit(all) => all.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
-            Self::DeleteOffsets(all) => all.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
+            Self::Commit(all) => {
+                step_size::total(all.topics.iter().map(|it| 1 + it.partitions.len()))
+            }
+            Self::DeleteOffsets(all) => {
+                step_size::total(all.topics.iter().map(|it| 1 + it.partitions.len()))
+            }
             Self::Leave(all) => all.members.len(),
             Self::Fetch(group) => group.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
             Self::List(list) => list.groups.len(),

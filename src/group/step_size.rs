@@ -98,7 +98,8 @@ fn of_commit(request: &OffsetCommitRequest) -> usize {
     total(topics)
 }
 
-fn total(sizes: impl Iterator<Item = usize>) -> usize {
+/// The sum, unless it is known to be large before its end.
+pub(crate) fn total(sizes: impl Iterator<Item = usize>) -> usize {
     let mut sum = 0;
     for size in sizes {
         sum += size;

@@ -89,6 +89,7 @@ impl OffsetManager {
         }
         let id = &own(&request.group_id);
         let first = results.len().saturating_sub(1);
+        results.reserve_exact(request.topics.len() - results.len());
         for (index, requested) in request.topics.iter().enumerate().skip(first) {
             let name = &requested.name;
             if index == results.len() {
@@ -98,6 +99,7 @@ impl OffsetManager {
             let topic = turn.metadata.topic_by_name(name);
             let is_subscribed = topic.is_some() && groups.is_subscribed(id, name);
             let results = &mut results[index].partitions;
+            results.reserve_exact(requested.partitions.len() - results.len());
             for partition in &requested.partitions[results.len()..] {
                 if !has_room(turn) {
                     return None;
