@@ -94,7 +94,9 @@ fn unknown_names(sweep: &mut Sweep<'_>, ids: &[Str]) -> Result<(), String> {
     init_producer(sweep, &ids[0])?;
     sweep.client.await_leaders("__transaction_state", 50)?;
     sweep.skip()?;
-    measure!(sweep, DescribeTransactionsRequest 0 { transactional_ids = ids.to_vec(); } => TRANSACTIONAL_ID_NOT_FOUND);
+    measure!(sweep, DescribeTransactionsRequest 0 {
+        transactional_ids = ids.to_vec();
+    } => TRANSACTIONAL_ID_NOT_FOUND);
     let mut request = MetadataRequest { allow_auto_topic_creation: false, ..Default::default() };
     let topics = request.topics.insert(Vec::new());
     ids.iter().for_each(|it| topics.push_mut(Default::default()).name = Some(it.clone()));
@@ -276,8 +278,12 @@ fn id_of(sweep: &mut Sweep<'_>, topic: &Str) -> Result<Uuid, String> {
 }
 
 fn administration(sweep: &mut Sweep<'_>, ids: &[Str]) -> Result<(), String> {
-    measure!(sweep, DescribeTopicPartitionsRequest 0 { topics[it in ids] { name = it.clone(); } } => UNKNOWN_TOPIC_OR_PARTITION);
-    measure!(sweep, DeleteTopicsRequest 5 { topic_names = ids.to_vec(); } => UNKNOWN_TOPIC_OR_PARTITION);
+    measure!(sweep, DescribeTopicPartitionsRequest 0 {
+        topics[it in ids] { name = it.clone(); }
+    } => UNKNOWN_TOPIC_OR_PARTITION);
+    measure!(sweep, DeleteTopicsRequest 5 {
+        topic_names = ids.to_vec();
+    } => UNKNOWN_TOPIC_OR_PARTITION);
     measure!(sweep, IncrementalAlterConfigsRequest 1 { resources[it in ids] {
         resource_type = 2; resource_name = it.clone();
     } } => UNKNOWN_TOPIC_OR_PARTITION);

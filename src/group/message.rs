@@ -30,7 +30,9 @@ use protocol::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 pub(crate) use self::commit::fail_successes;
 pub use self::commit::{CommitSpares, OffsetCommit};
 pub use self::share::{ShareReply, ShareRequest, StateRequests, StateResponses};
-use crate::step_size;
+
+/// Every step of this size is large, so counting can stop there.
+pub(crate) const SIZE_MAX: usize = 65_536;
 
 /// From this version on, LeaveGroup names several members, with one result each.
 pub(crate) const LEAVE_VERSION_MEMBERS: i16 = 3;
@@ -231,16 +233,24 @@ impl GroupEnvelope {
     }
 }
 
+/// The sum, or a partial sum of at least [`SIZE_MAX`].
+pub(crate) fn total(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut sum = 0;
+    for size in sizes {
+        sum += size;
+        if sum >= SIZE_MAX {
+            break;
+        }
+    }
+    sum
+}
+
 impl GroupReply {
     /// The groups, members, topics and offsets that a response lists: a measure of its work.
     pub fn entries(&self) -> usize {
         match self {
-            Self::Commit(all) => {
-                step_size::total(all.topics.iter().map(|it| 1 + it.partitions.len()))
-            }
-            Self::DeleteOffsets(all) => {
-                step_size::total(all.topics.iter().map(|it| 1 + it.partitions.len()))
-            }
+            Self::Commit(all) => total(all.topics.iter().map(|it| 1 + it.partitions.len())),
+            Self::DeleteOffsets(all) => total(all.topics.iter().map(|it| 1 + it.partitions.len())),
             Self::Leave(all) => all.members.len(),
             Self::Fetch(group) => group.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
             Self::List(list) => list.groups.len(),

@@ -10,7 +10,7 @@ use protocol::{OffsetCommitRequest, Str, StreamsGroupHeartbeatRequest};
 use crate::classic::group::protocol_elements;
 use crate::manager::GroupManager;
 use crate::membership::assignment::JOIN_EPOCH;
-use crate::message::{GroupRequest, ShareRequest};
+use crate::message::{GroupRequest, SIZE_MAX, ShareRequest, total};
 use crate::offsets::OffsetManager;
 use crate::streams::endpoints::endpoint_epoch;
 
@@ -20,8 +20,6 @@ const ELEMENTS_PER_OFFSET: usize = 3;
 const RECORD_BYTES_PER_ELEMENT: usize = 64;
 /// Of a longer list, only this many entries are looked up.
 const LOOKUPS_MAX: usize = 4_096;
-/// Every step of this size is large, so the estimate need not go on.
-const SIZE_MAX: usize = 65_536;
 
 pub(crate) fn of_request(
     groups: &GroupManager,
@@ -96,18 +94,6 @@ fn of_commit(request: &OffsetCommitRequest) -> usize {
         1 + topic.partitions.len() * ELEMENTS_PER_OFFSET + bytes / RECORD_BYTES_PER_ELEMENT
     });
     total(topics)
-}
-
-/// The sum, unless it is known to be large before its end.
-pub(crate) fn total(sizes: impl Iterator<Item = usize>) -> usize {
-    let mut sum = 0;
-    for size in sizes {
-        sum += size;
-        if sum >= SIZE_MAX {
-            break;
-        }
-    }
-    sum
 }
 
 /// Only the last member that joins a classic group starts a generation.

@@ -461,7 +461,7 @@ impl Exchange<'_> {
 
     /// [`Self::respond`] with `gaps[n]` in place of the response's `Records::External` slot `n`.
     pub fn respond_with_gaps<R: Request>(&mut self, response: R::Response, mut gaps: Gaps) {
-        // The handler of a stream goes on at once, and the next request may end it at any time.
+        // The handler of a stream continues at once, and the next request may end it at any time.
         let is_stream = self.requests.server().is_open_ended(self.id);
         let elements_max = if is_stream { usize::MAX } else { self.caches.inline_elements_max };
         if let Some(elements) = self.respond_within::<R>(&response, &mut gaps, elements_max) {
