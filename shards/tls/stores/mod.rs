@@ -188,7 +188,7 @@ fn read_trusted(
 
 fn parse_all(certificates: Certificates) -> Result<Vec<Certificate>, String> {
     if certificates.is_empty() {
-        return Err("contains no certificate".to_owned());
+        return Err("contains no certificate (PEM in UTF-16 needs a byte order mark)".to_owned());
     }
     certificates.iter().map(|der| Certificate::parse(der)).collect()
 }

@@ -130,8 +130,10 @@ impl<'a> Parser<'a> {
         if line.is_empty() {
             return Ok(());
         }
-        let record: Value = serde_json::from_slice(line)
-            .map_err(|error| fatal(format!("invalid JSON at column {}", error.column())))?;
+        let record: Value = serde_json::from_slice(line).map_err(|error| {
+            let cause = text_file::decode(line).err().map(|it| format!(": {it}"));
+            fatal(format!("invalid JSON at column {}{}", error.column(), cause.unwrap_or_default()))
+        })?;
         // An arbitrary document must not become a tombstone.
         if record.get("value").or(record.get("value_base64")).is_none() {
             return Err(fatal("expected an object with \"value\" or \"value_base64\""));
@@ -230,5 +232,6 @@ mod tests {
         assert!(parsed(&format, r#"{"key":"a"}"#).starts_with("expected an object"));
         assert!(parsed(&format, r#"{"value":1}"#).starts_with("expected a string"));
         assert_eq!(parsed(&format, "{x"), "invalid JSON at column 2");
+        assert!(parsed(&format, "{\0\"\0").contains("UTF-16 without a byte order mark"));
     }
 }
