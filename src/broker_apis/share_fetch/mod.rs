@@ -29,7 +29,8 @@ use super::share_groups::check_group;
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 /// A session with more unknown or unauthorized partitions gets their errors and is then closed.
 const UNUSABLE_PARTITIONS_MAX: usize = 4096;
-/// How many more partitions than the cluster has a request may name. One step routes all of them.
+/// How many more partitions than the cluster and its session have a request may name. One step
+/// routes all of them.
 const EXCESS_PARTITIONS_MAX: usize = 2 * UNUSABLE_PARTITIONS_MAX;
 /// `ShareAcquireMode` values (KIP-1206).
 const BATCH_OPTIMIZED: i8 = 0;
@@ -103,8 +104,8 @@ fn fetch(
     exchange.count_rack(None);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
     let forgotten = request.forgotten_topics_data.iter().map(|it| it.partitions.len());
-    check_size(exchange, request.topics.iter().map(|it| it.partitions.len()))?;
-    check_size(exchange, forgotten)?;
+    check_size(exchange, &member, request.topics.iter().map(|it| it.partitions.len()))?;
+    check_size(exchange, &member, forgotten)?;
     let (epoch, acknowledged) = (request.share_session_epoch, acknowledgements_of!(request));
     check_fetch(request, !acknowledged.is_empty())?;
     let listed = request.topics.iter().flat_map(|topic| {
@@ -152,9 +153,12 @@ fn fetch(
 /// `sizes` has the number of partitions of each topic in a request.
 fn check_size(
     exchange: &Exchange<'_>,
+    member: &ShareMember,
     sizes: impl Iterator<Item = usize>,
 ) -> Result<(), ErrorCode> {
-    let excess = sizes.sum::<usize>().saturating_sub(EXCESS_PARTITIONS_MAX);
+    // A member acknowledges and forgets the partitions of a topic after its deletion.
+    let allowed = EXCESS_PARTITIONS_MAX + exchange.caches.share_sessions.partitions_of(member);
+    let excess = sizes.sum::<usize>().saturating_sub(allowed);
     let topics = exchange.cx.image.into_iter().flat_map(|it| it.topics().values());
     match excess == 0 || excess <= topics.map(|it| it.partitions.len()).sum() {
         true => Ok(()),
@@ -190,7 +194,7 @@ fn start_acknowledge(
     let epoch = request.share_session_epoch;
     exchange.start_consumer_fetch(0);
     let member = member_of(exchange, &request.group_id, &request.member_id)?;
-    check_size(exchange, request.topics.iter().map(|it| it.partitions.len()))?;
+    check_size(exchange, &member, request.topics.iter().map(|it| it.partitions.len()))?;
     exchange.caches.share_sessions.resume(&member, epoch)?;
     let mut acknowledged = acknowledgements_of!(request);
     for topic in &request.topics {

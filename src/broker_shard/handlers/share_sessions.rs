@@ -38,6 +38,11 @@ impl ShareSessions {
         (self.sessions.len() as u64, self.partition_count as u64)
     }
 
+    /// The number of partitions in the member's session.
+    pub fn partitions_of(&self, member: &ShareMember) -> usize {
+        self.sessions.get(member).map_or(0, |it| it.partitions.len())
+    }
+
     /// Opens an empty session. A member whose session is replaced keeps its locks.
     pub fn open(
         &mut self,

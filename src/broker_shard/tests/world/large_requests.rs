@@ -125,9 +125,10 @@ fn share_requests_for_many_partitions_take_several_turns() {
     assert_eq!(world.round_trip(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
     assert_eq!(stages(&mut world), 3, "routing, building the response and encoding it");
 
-    // The cluster has one partition.
+    // The cluster has one partition, and the session has those of the deleted topic.
+    let limit = 8_192 + 1 + PARTITIONS as usize;
     for (count, expected) in
-        [(8_193, ErrorCode::NONE), (8_194, ErrorCode::SHARE_SESSION_LIMIT_REACHED)]
+        [(limit + 1, ErrorCode::SHARE_SESSION_LIMIT_REACHED), (limit, ErrorCode::NONE)]
     {
         let partitions = &mut fetch.topics[0].partitions;
         partitions.resize(count, partitions[0].clone());
