@@ -122,7 +122,13 @@ fn share_requests_for_many_partitions_take_several_turns() {
     topic.topic_id = Uuid([9; 16]);
     (0..PARTITIONS)
         .for_each(|it| topic.partitions.push_mut(Default::default()).partition_index = it);
-    assert_eq!(world.round_trip(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
+    // A share session ends with its connection.
+    let connection = world.connect();
+    let round_trip = |world: &mut World, request: &ShareFetchRequest| {
+        let in_flight = world.send_on(connection, 1, request);
+        world.receive::<ShareFetchRequest>(1, &in_flight)
+    };
+    assert_eq!(round_trip(&mut world, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
     assert_eq!(stages(&mut world), 3, "routing, building the response and encoding it");
 
     // The cluster has one partition, and the session has those of the deleted topic.
@@ -132,7 +138,7 @@ fn share_requests_for_many_partitions_take_several_turns() {
     {
         let partitions = &mut fetch.topics[0].partitions;
         partitions.resize(count, partitions[0].clone());
-        assert_eq!(world.round_trip(1, &fetch).error_code, expected, "{count} partitions");
+        assert_eq!(round_trip(&mut world, &fetch).error_code, expected, "{count} partitions");
     }
 }
 
