@@ -97,7 +97,7 @@ pub(crate) fn error_reply<Q: TypedRequest<GroupRequest>>(
 
 fn rejection(request: GroupRequest, version: i16, code: ErrorCode) -> GroupReply {
     let (client_id, client_host) = Default::default();
-    GroupEnvelope { client_id, client_host, version, request }.error_reply(code)
+    GroupEnvelope { client_id, client_host, version, frame_bytes: 0, request }.error_reply(code)
 }
 
 #[expect(clippy::result_large_err, reason = "an error is the whole response, moved once")]
@@ -107,11 +107,11 @@ fn route(
     request: GroupRequest,
 ) -> Route<CoordinatorRequest<GroupEnvelope>> {
     let context = exchange.request();
-    let (client, version) = (&context.client, context.version);
+    let (client, version, frame_bytes) = (&context.client, context.version, context.bytes);
     let Ok((key, owner)) = exchange.locate_with(OFFSETS_TOPIC, choose) else {
         return Err(rejection(request, version, ErrorCode::NOT_COORDINATOR));
     };
     let (client_id, client_host) = (client.id.clone().unwrap_or_default(), client.host.clone());
-    let request = GroupEnvelope { client_id, client_host, version, request };
+    let request = GroupEnvelope { client_id, client_host, version, frame_bytes, request };
     Ok((owner, CoordinatorRequest { key, request }))
 }

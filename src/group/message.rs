@@ -48,6 +48,8 @@ pub struct GroupEnvelope {
     pub client_host: Str,
     /// The version of the API.
     pub version: i16,
+    /// The size of the frame that the request was decoded from, and whose strings it shares.
+    pub frame_bytes: usize,
     /// The request body.
     pub request: GroupRequest,
 }

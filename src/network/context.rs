@@ -29,6 +29,8 @@ pub struct RequestContext {
     pub client: Arc<Client>,
     /// The read that completed the request.
     pub received_at: Instant,
+    /// The size of its frame.
+    pub bytes: usize,
 }
 
 /// The peer of a connection.

@@ -497,7 +497,8 @@ impl<S: Default> Server<S> {
         let Connection { socket, received_at, .. } = *connection;
         let client = Client::with_id(&mut connection.client, frame.client_id.as_deref());
         let RequestFrame { version, correlation_id, .. } = frame;
-        let context = RequestContext { api, version, correlation_id, socket, client, received_at };
+        let context =
+            RequestContext { api, version, correlation_id, socket, client, received_at, bytes };
         if !self.removed_listeners.is_empty()
             && self.removed_listeners.contains(&connection.listener)
         {

@@ -166,8 +166,8 @@ mod tests {
             verification: Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         };
         let request = GroupRequest::TxnCommit(Default::default(), Box::new(transaction));
-        let request =
-            GroupEnvelope { client_id: "".into(), client_host: "".into(), version, request };
+        let (client_id, client_host, frame_bytes) = Default::default();
+        let request = GroupEnvelope { client_id, client_host, version, frame_bytes, request };
         let key = PartitionKey { topic: Uuid::ZERO, partition: PartitionIndex(3) };
         let requester = Requester { shard: ShardId(0), id: Token::NONE };
         let commit = Commit { requester, part: CoordinatorRequest { key, request } };

@@ -43,18 +43,12 @@ impl Rebalances {
 
 /// The memory of a request, if it waits for the requests of other members.
 pub(super) fn waiting_bytes(envelope: &GroupEnvelope) -> Option<usize> {
-    let (group, elements): (_, usize) = match &envelope.request {
-        GroupRequest::Join(join) => {
-            let sizes = join.protocols.iter().map(|it| it.name.len() + it.metadata.len());
-            (&join.group_id, sizes.map(|bytes| ELEMENT_BYTES + bytes).sum())
-        }
-        GroupRequest::Sync(sync) => {
-            let sizes = sync.assignments.iter().map(|it| it.member_id.len() + it.assignment.len());
-            (&sync.group_id, sizes.map(|bytes| ELEMENT_BYTES + bytes).sum())
-        }
+    let elements = match &envelope.request {
+        GroupRequest::Join(join) => join.protocols.len(),
+        GroupRequest::Sync(sync) => sync.assignments.len(),
         _ => return None,
     };
-    Some(REQUEST_BYTES + group.len() + envelope.client_id.len() + elements)
+    Some(REQUEST_BYTES + envelope.frame_bytes + elements * ELEMENT_BYTES)
 }
 
 #[cfg(test)]

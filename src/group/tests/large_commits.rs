@@ -33,7 +33,7 @@ fn offsets(world: &mut World) -> Vec<i64> {
 /// Hands a request to the coordinator without running anything that it postpones.
 fn hand_in(world: &mut World, ticket: u64, request: GroupRequest) {
     let (client_id, client_host) = Default::default();
-    let envelope = GroupEnvelope { client_id, client_host, version: 9, request };
+    let envelope = GroupEnvelope { client_id, client_host, version: 9, frame_bytes: 0, request };
     world.coordinator.handle(world.now(), envelope, base::Token::from_bits(ticket));
 }
 

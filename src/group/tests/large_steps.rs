@@ -19,7 +19,7 @@ fn a_large_read_that_waits_for_a_helper_thread_fails_at_an_unload() {
     let groups = vec!["g".into(); 10_000];
     let request = GroupRequest::Describe(DescribeGroupsRequest { groups, ..Default::default() });
     let (client_id, client_host) = Default::default();
-    let envelope = GroupEnvelope { client_id, client_host, version: 5, request };
+    let envelope = GroupEnvelope { client_id, client_host, version: 5, frame_bytes: 0, request };
     let expected = envelope.error_reply(ErrorCode::NOT_COORDINATOR);
     world.coordinator.handle(world.now(), envelope, base::Token::from_bits(1));
     assert!(world.coordinator.has_large_steps());

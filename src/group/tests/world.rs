@@ -106,6 +106,7 @@ impl World {
             client_id: "client".into(),
             client_host: "/127.0.0.1".into(),
             version,
+            frame_bytes: 0,
             request,
         };
         let ticket = Token::from_bits(self.tickets);
