@@ -118,7 +118,10 @@ fn check_login_classes(settings: &Settings<'_>) -> Result<(), String> {
 fn unsupported(mechanism: &str) -> String {
     match mechanism {
         "GSSAPI" => "this binary was built without the cargo feature gssapi".to_owned(),
-        _ => "expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI".to_owned(),
+        _ => format!(
+            "the SASL mechanism {mechanism:?} is unknown; expected PLAIN, SCRAM-SHA-256, \
+             SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
+        ),
     }
 }
 

@@ -106,7 +106,14 @@ impl<'a> Settings<'a> {
         // As in Kafka, a server takes this key only with both prefixes.
         let [key, ..] = self.names("sasl.jaas.config");
         if let Some(text) = self.pairs.get(&key) {
-            return Ok(vec![jaas::parse_inline(text).map_err(|error| format!("{key}: {error}"))?]);
+            let hint = match text.trim_end().ends_with(';') {
+                true => "",
+                false => {
+                    "; if the value continues on the next line, nothing may follow the backslash"
+                }
+            };
+            let module = jaas::parse_inline(text).map_err(|error| format!("{key}: {error}{hint}"));
+            return Ok(vec![module?]);
         }
         let modules = match self.listener.map(str::to_lowercase) {
             Some(name) => {

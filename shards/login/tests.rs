@@ -89,6 +89,7 @@ fn a_setting_that_cannot_be_honoured_is_named() {
         (PLAIN, own("login.class=~Other"), "sasl.login.class: org"),
         (PLAIN, own("jaas.config=x.Module required p=s3cret;"), "x.Module"),
         (PLAIN, own("jaas.config=x.Module required p=s3cret"), "sasl.jaas.config: line 1"),
+        (PLAIN, own("jaas.config=x.Module required \\ "), "nothing may follow the backslash"),
         (PLAIN, "sasl.enabled.mechanisms=NTLM".into(), "NTLM"),
         (PLAIN, "sasl.enabled.mechanisms=".into(), "sasl.enabled.mechanisms is empty"),
         (PLAIN, "sasl.enabled.mechanisms=SCRAM-SHA-256".into(), "s.scram-sha-256.sasl.jaas.config"),

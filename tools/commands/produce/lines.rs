@@ -27,7 +27,8 @@ type OnLine<'a> = &'a mut dyn FnMut(&mut Batcher, &[u8], i64) -> Result<()>;
 pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'_>) -> Result<()> {
     let stdin = io::stdin();
     let (mut buffer, mut filled, mut number) = (vec![0; READ_BYTES], 0, 0_u64);
-    let mut pauses = Duration::ZERO;
+    // The parser of JSON names a wrong encoding itself.
+    let (mut pauses, mut may_warn) = (Duration::ZERO, !is_json);
     // The buffer of `Stdin` would hide input from `poll`.
     let unbuffered = File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?);
     let is_file = unbuffered.metadata().is_ok_and(|it| it.is_file());
@@ -56,6 +57,10 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
         let now_ms = parse::now_ms();
         let mut append = |line: &[u8]| {
             number += 1;
+            if may_warn && let Some(warning) = encoding_warning(line, number) {
+                terminal::note(&warning);
+                may_warn = false;
+            }
             on_line(batcher, line, now_ms).map_err(|error| error.context(format!("line {number}")))
         };
         if count == 0 {
@@ -74,6 +79,20 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
             buffer.resize(filled * 2, 0);
         }
     }
+}
+
+/// Such a line may be text that was not decoded, but also a binary record.
+fn encoding_warning(line: &[u8], number: u64) -> Option<String> {
+    let cause = if text_file::has_byte_order_mark(line) {
+        "begins with a byte order mark"
+    } else if number == 1 && line.contains(&0) {
+        "has NUL characters, as UTF-16 without a byte order mark does"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "Warning: line {number} {cause}. It is sent unchanged; save text as UTF-8 without a mark."
+    ))
 }
 
 /// Takes what follows the last line feed. A text file with only carriage returns would become one

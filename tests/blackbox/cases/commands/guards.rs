@@ -79,5 +79,9 @@ fn produce_reports_what_it_does_not_copy() {
     std::fs::write(&path, "k:a\r\nk:b\r\n\r\n").unwrap();
     Running::start(&mut shell).finish().ok();
     it.run("produce lines", "c\rd").ok().says("carriage returns");
-    assert_eq!(it.client.read_values("lines", 0), ["a", "b", "c\rd"]);
+    std::fs::write(&path, "k\0:\0e\0").unwrap();
+    Running::start(&mut shell).finish().ok().says("UTF-16 without a byte order mark");
+    it.run("produce lines", "f\n\u{feff}g").ok().says("line 2 begins with a byte order mark");
+    let sent = ["a", "b", "c\rd", "\0e\0", "f", "\u{feff}g"];
+    assert_eq!(it.client.read_values("lines", 0), sent);
 }
