@@ -19,6 +19,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Requests of one queue that are handled in one turn, so that a backlog does not delay raft.
 const HANDLED_PER_TURN_MAX: Tunable = Tunable::new("controller requests", 1, 128);
+/// A request counts once more for each this many elements that it can have.
+const ELEMENTS_PER_REQUEST: usize = 1_024;
 /// Requests of one queue that are at another controller.
 const FORWARDED_MAX: Tunable = Tunable::new("forwarded requests", 2, PEER_REQUESTS_MAX as u32);
 
@@ -77,7 +79,10 @@ impl RequestQueue {
                 && queue.handled_in_turn < HANDLED_PER_TURN_MAX.count(self.tuning)
                 && queue.retry_at <= now;
             let request = queue.waiting.pop_front_if(|_| is_ready)?;
-            queue.handled_in_turn += 1;
+            queue.handled_in_turn += match &*request.body {
+                QuorumRequest::Api(frame, _) => 1 + frame.elements_bound() / ELEMENTS_PER_REQUEST,
+                _ => 1,
+            };
             Some(request)
         })
     }
@@ -172,6 +177,7 @@ fn traffic_of(request: &PendingRequest) -> Traffic {
 #[cfg(test)]
 mod tests {
     use base::ShardId;
+    use protocol::{DeleteTopicsRequest, RequestFrame};
 
     use super::*;
 
@@ -225,6 +231,20 @@ mod tests {
             assert!(queue.complete(traffic, token).is_none());
         }
         assert_eq!((queue.client_requests(), queue.end_of_turn(now, false)), (0, None));
+    }
+
+    #[test]
+    fn large_requests_get_a_turn_each() {
+        let mut queue = RequestQueue::new(Tuning::DEFAULT);
+        let topic_names = vec!["a-topic".into(); 20_000];
+        let large = DeleteTopicsRequest { topic_names, ..Default::default() };
+        let frame = RequestFrame::of(0, None, 5, &large).unwrap();
+        for id in 0..2 {
+            queue.push(request(id, QuorumRequest::Api(frame.clone(), Default::default())));
+        }
+        assert_eq!(std::iter::from_fn(|| queue.pop(START)).count(), 1);
+        assert_eq!(queue.end_of_turn(START, false), Some(START));
+        assert!(queue.pop(START).is_some());
     }
 
     #[test]
