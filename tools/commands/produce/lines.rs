@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{self, Read};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use client::Result;
@@ -32,6 +33,9 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
     // The buffer of `Stdin` would hide input from `poll`.
     let unbuffered = File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?);
     let is_file = unbuffered.metadata().is_ok_and(|it| it.is_file());
+    let mut mark = [0; 2];
+    let is_utf16 =
+        unbuffered.read_exact_at(&mut mark, 0).is_ok() && text_file::has_byte_order_mark(&mark);
     let mut input: Box<dyn Read> = match is_json || is_file {
         true => Box::new(text_file::decode_stream(unbuffered)),
         false => Box::new(unbuffered),
@@ -57,7 +61,7 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
         let now_ms = parse::now_ms();
         let mut append = |line: &[u8]| {
             number += 1;
-            if may_warn && let Some(warning) = encoding_warning(line, number) {
+            if may_warn && let Some(warning) = encoding_warning(line, number, is_utf16) {
                 terminal::note(&warning);
                 may_warn = false;
             }
@@ -81,18 +85,19 @@ pub(super) fn read_lines(is_json: bool, batcher: &mut Batcher, on_line: OnLine<'
     }
 }
 
-/// Such a line may be text that was not decoded, but also a binary record.
-fn encoding_warning(line: &[u8], number: u64) -> Option<String> {
+/// Such a line may be text in another encoding, but also a binary record. `is_utf16` is set for a
+/// file with that byte order mark.
+fn encoding_warning(line: &[u8], number: u64, is_utf16: bool) -> Option<String> {
     let cause = if text_file::has_byte_order_mark(line) {
-        "begins with a byte order mark"
+        "begins with a byte order mark, which is kept"
     } else if number == 1 && line.contains(&0) {
         "has NUL characters, as UTF-16 without a byte order mark does"
+    } else if is_utf16 && memchr::memmem::find(line, "\u{fffd}".as_bytes()).is_some() {
+        "has U+FFFD, which replaces invalid UTF-16; pass binary input through a pipe"
     } else {
         return None;
     };
-    Some(format!(
-        "Warning: line {number} {cause}. It is sent unchanged; save text as UTF-8 without a mark."
-    ))
+    Some(format!("Warning: line {number} {cause}. Save text as UTF-8 without a mark."))
 }
 
 /// Takes what follows the last line feed. A text file with only carriage returns would become one

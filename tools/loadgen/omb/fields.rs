@@ -34,7 +34,8 @@ impl Fields {
     pub(super) fn read(path: &Path, ignored: &[String]) -> Result<Self, String> {
         let (file, text) = (path.display().to_string(), client::read_text(path)?);
         let values = parse_mapping(&text).map_err(|error| {
-            let line = text.lines().position(|it| it.contains('\u{a0}'));
+            let line =
+                text.lines().position(|it| it.starts_with('\u{a0}') || it.contains(":\u{a0}"));
             let hint = line.map(|it| format!("; line {} has a no-break space", it + 1));
             format!("cannot parse {file}: {error}{}", hint.unwrap_or_default())
         })?;

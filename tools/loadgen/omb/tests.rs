@@ -116,7 +116,7 @@ fn an_error_names_the_option_of_the_workload() {
         ("topics: 5", "", "line 10: topics is set twice"),
         ("---\ntopics: 5", "", "second document"),
         ("a: [", "", "cannot parse"),
-        ("a:\u{a0}1\nb: 1", "", "line 10 has a no-break space"),
+        ("z: a\u{a0}b\na:\u{a0}1\nb: 1", "", "line 11 has a no-break space"),
         ("a: 1\nb:1\nc: 1", "", "in or after a (line 10)"),
         ("", "--omb-ignore topics", "topics is missing"),
     ];

@@ -82,6 +82,8 @@ fn produce_reports_what_it_does_not_copy() {
     std::fs::write(&path, "k\0:\0e\0").unwrap();
     Running::start(&mut shell).finish().ok().says("UTF-16 without a byte order mark");
     it.run("produce lines", "f\n\u{feff}g").ok().says("line 2 begins with a byte order mark");
-    let sent = ["a", "b", "c\rd", "\0e\0", "f", "\u{feff}g"];
+    std::fs::write(&path, b"\xff\xfe:\0\x01\xd8h\0").unwrap();
+    Running::start(&mut shell).finish().ok().says("replaces invalid UTF-16");
+    let sent = ["a", "b", "c\rd", "\0e\0", "f", "\u{feff}g", "\u{fffd}h"];
     assert_eq!(it.client.read_values("lines", 0), sent);
 }
