@@ -28,7 +28,9 @@ pub(crate) fn of_request(
     request: &GroupRequest,
 ) -> usize {
     match request {
-        GroupRequest::Heartbeat(_) | GroupRequest::DeleteOffsets(_) => 0,
+        GroupRequest::Heartbeat(_) => 0,
+        // It runs in slices, but a refusal frees all of it at once.
+        GroupRequest::DeleteOffsets(it) => it.topics.len(),
         GroupRequest::Commit(it) | GroupRequest::TxnCommit(it, _) => of_commit(&it.request),
         GroupRequest::Fetch { group, .. } => match &group.topics {
             Some(topics) => total(topics.iter().map(|it| 1 + it.partition_indexes.len())),

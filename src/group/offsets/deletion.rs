@@ -3,19 +3,35 @@
 //! Other requests that may write queue meanwhile, so no member joins a group that has lost some of
 //! its offsets.
 
+use std::collections::VecDeque;
+
 use base::{PartitionIndex, SortedSet, Token};
 use coordinator::Turn;
+use protocol::offset_delete_request::OffsetDeleteRequestTopic;
 use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use protocol::{
-    DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, OffsetDeleteRequest,
-    OffsetDeleteResponse, Str,
-};
+use protocol::{DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, OffsetDeleteResponse, Str};
 
 use super::OffsetManager;
 use crate::classic::group::GroupState;
 use crate::manager::GroupManager;
 use crate::message::{deleted, own};
 use crate::turn::{GROUP_WORK, Machine, has_room};
+
+/// The progress of an OffsetDelete. Each slice frees the topics that it has finished.
+#[derive(Debug, Default)]
+pub(super) struct OffsetsToDelete {
+    topics: VecDeque<OffsetDeleteRequestTopic>,
+    /// The results of the first of `topics` so far.
+    partitions: Vec<OffsetDeleteResponsePartition>,
+    results: Vec<OffsetDeleteResponseTopic>,
+}
+
+impl OffsetsToDelete {
+    pub(super) fn new(topics: Vec<OffsetDeleteRequestTopic>) -> Self {
+        let results = Vec::with_capacity(topics.len());
+        Self { topics: topics.into(), partitions: Vec::new(), results }
+    }
+}
 
 impl OffsetManager {
     /// Runs one slice from the group at index `next`. Returns whether it has reached the end, after
@@ -76,31 +92,28 @@ impl OffsetManager {
         Ok(())
     }
 
-    /// Runs one slice of OffsetDelete and adds to its `results`. The last one returns the response.
+    /// Runs one slice of OffsetDelete. The last one returns the response.
     pub(super) fn delete_offsets(
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &GroupManager,
-        request: &OffsetDeleteRequest,
-        results: &mut Vec<OffsetDeleteResponseTopic>,
+        group_id: &Str,
+        OffsetsToDelete { topics, partitions, results }: &mut OffsetsToDelete,
     ) -> Option<OffsetDeleteResponse> {
-        if let Err(error_code) = may_delete_offsets(groups, &request.group_id) {
+        if let Err(error_code) = may_delete_offsets(groups, group_id) {
             return Some(OffsetDeleteResponse { error_code, ..Default::default() });
         }
-        let id = &own(&request.group_id);
-        let first = results.len().saturating_sub(1);
-        results.reserve_exact(request.topics.len() - results.len());
-        for (index, requested) in request.topics.iter().enumerate().skip(first) {
-            let name = &requested.name;
-            if index == results.len() {
-                results
-                    .push(OffsetDeleteResponseTopic { name: name.clone(), ..Default::default() });
+        let id = &own(group_id);
+        while let Some(requested) = topics.front() {
+            if !has_room(turn) {
+                return None;
             }
+            turn.charge(1);
+            let name = &requested.name;
             let topic = turn.metadata.topic_by_name(name);
             let is_subscribed = topic.is_some() && groups.is_subscribed(id, name);
-            let results = &mut results[index].partitions;
-            results.reserve_exact(requested.partitions.len() - results.len());
-            for partition in &requested.partitions[results.len()..] {
+            partitions.reserve_exact(requested.partitions.len() - partitions.len());
+            for partition in &requested.partitions[partitions.len()..] {
                 if !has_room(turn) {
                     return None;
                 }
@@ -117,12 +130,15 @@ impl OffsetManager {
                             ErrorCode::NONE
                         }
                     };
-                results.push(OffsetDeleteResponsePartition {
+                partitions.push(OffsetDeleteResponsePartition {
                     partition_index,
                     error_code,
                     ..Default::default()
                 });
             }
+            let (name, partitions) = (name.clone(), std::mem::take(partitions));
+            results.push(OffsetDeleteResponseTopic { name, partitions, ..Default::default() });
+            topics.pop_front();
         }
         Some(OffsetDeleteResponse { topics: std::mem::take(results), ..Default::default() })
     }

@@ -13,12 +13,12 @@ mod sweeper;
 use base::{Duration, Instant, SortedSet, Spares, Token, millis};
 use coordinator::{CoordinatorError, Marker, Position, Replayed, Turn};
 use metadata::Image;
-use protocol::offset_delete_response::OffsetDeleteResponseTopic;
 use protocol::{OffsetCommitValue, Str};
 use telemetry::GroupCounters;
 
 use self::accepted::AcceptedOffset;
 pub(crate) use self::commit::CommitOptions;
+use self::deletion::OffsetsToDelete;
 use self::store::{OffsetAndMetadata, OffsetKey, Offsets, TopicPartition};
 use self::sweeper::Sweeper;
 use crate::config::GroupConfig;
@@ -33,8 +33,7 @@ struct Deletion {
     ticket: Token,
     /// The index of the next group of a DeleteGroups.
     next_group: usize,
-    /// The results of an OffsetDelete so far.
-    results: Vec<OffsetDeleteResponseTopic>,
+    offsets: OffsetsToDelete,
     continue_at: Instant,
 }
 
@@ -91,15 +90,16 @@ impl OffsetManager {
         &mut self,
         turn: &mut Turn<'_, impl Machine>,
         groups: &mut GroupManager,
-        envelope: GroupEnvelope,
+        mut envelope: GroupEnvelope,
         ticket: Token,
     ) {
-        let (next_group, results, continue_at) = (0, Vec::new(), turn.now.mono);
-        self.run_deletion(
-            turn,
-            groups,
-            Deletion { envelope, ticket, next_group, results, continue_at },
-        );
+        let offsets = match &mut envelope.request {
+            GroupRequest::DeleteOffsets(it) => OffsetsToDelete::new(std::mem::take(&mut it.topics)),
+            _ => OffsetsToDelete::default(),
+        };
+        let continue_at = turn.now.mono;
+        let deletion = Deletion { envelope, ticket, next_group: 0, offsets, continue_at };
+        self.run_deletion(turn, groups, deletion);
     }
 
     pub(crate) fn replay(
@@ -211,11 +211,11 @@ impl OffsetManager {
         groups: &mut GroupManager,
         mut deletion: Deletion,
     ) {
-        let Deletion { envelope, ticket, next_group, results, .. } = &mut deletion;
+        let Deletion { envelope, ticket, next_group, offsets, .. } = &mut deletion;
         let response = match &envelope.request {
-            GroupRequest::DeleteOffsets(request) => {
-                self.delete_offsets(turn, groups, request, results).map(GroupReply::DeleteOffsets)
-            }
+            GroupRequest::DeleteOffsets(request) => self
+                .delete_offsets(turn, groups, &request.group_id, offsets)
+                .map(GroupReply::DeleteOffsets),
             GroupRequest::Delete(request) => self
                 .empty_groups(turn, groups, request, next_group)
                 .then(|| GroupReply::Delete(self.delete_groups(turn, groups, request, *ticket))),
