@@ -46,15 +46,15 @@ impl Turns {
                 return Err("the node has dropped log lines".to_owned());
             }
             if let Some((_, fields)) = line.trim_end().split_once("long turn ") {
-                let (shard, time) = parse(fields).ok_or("this needs two cores")?;
+                let (shard, time) =
+                    parse(fields).ok_or("the log has a malformed line about a long turn")?;
                 longest[shard] = longest[shard].max(time);
             }
         }
     }
 }
 
-/// `None` if the shards share a thread.
 fn parse(fields: &str) -> Option<(usize, Duration)> {
-    let (shard, micros) = fields.strip_prefix("shards=[")?.split_once("] cpu_micros=")?;
+    let (shard, micros) = fields.strip_prefix("shard=")?.split_once(" cpu_micros=")?;
     Some((shard.parse().ok()?, Duration::from_micros(micros.parse().ok()?)))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use io_api::{Computation, Event};
 use uring::{EventFd, JobQueue};
 
-use crate::context::{Events, MachineId};
+use crate::context::Events;
 use crate::mailbox::Mailbox;
 
 /// The limit of computations that a node runs at once. They take their CPU time from the cores.
@@ -14,7 +14,7 @@ pub(crate) const COMPUTE_THREADS_MAX: usize = 4;
 pub(crate) struct Computations<M> {
     jobs: JobQueue,
     release_memory: fn(),
-    results: Mailbox<(MachineId, Event<M>)>,
+    results: Mailbox<Event<M>>,
 }
 
 impl<M: Send + 'static> Computations<M> {
@@ -24,11 +24,11 @@ impl<M: Send + 'static> Computations<M> {
 
     /// The eventfd is notified when it has completed.
     #[cold]
-    pub(crate) fn start(&self, owner: MachineId, computation: Computation) {
+    pub(crate) fn start(&self, computation: Computation) {
         let deliver = self.results.delivery();
         let release_memory = self.release_memory;
         self.jobs.submit(Box::new(move || {
-            deliver((owner, computation.run()));
+            deliver(computation.run());
             release_memory();
         }));
     }

@@ -3,12 +3,8 @@
 use io_api::{Event, Instant, SocketId};
 use uring::Ring;
 
-/// The index of a machine on its thread.
-pub(crate) type MachineId = u16;
-/// Identifies a connection within one core.
-pub(crate) type ConnectionKey = (MachineId, SocketId);
-/// The events of the next turn, each with its receiver.
-pub(crate) type Events<M> = Vec<(MachineId, Event<M>)>;
+/// The events of the next turn.
+pub(crate) type Events<M> = Vec<Event<M>>;
 
 /// Routes a ring completion to its handler.
 #[derive(Clone, Copy, Debug)]
@@ -17,9 +13,9 @@ pub(crate) enum UserData {
     Notified,
     /// A client connected to the listener with this number.
     Accept(u32),
-    Readable(MachineId, SocketId),
+    Readable(SocketId),
     /// The send buffer has space, or a connect has completed.
-    Writable(MachineId, SocketId),
+    Writable(SocketId),
 }
 
 /// The parts of the event loop that file and socket operations borrow.

@@ -1,4 +1,4 @@
-//! The event loop of one core, which steps its state machines and performs their effects.
+//! The event loop of one core, which steps its shard's state machine and performs the effects.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use uring::{Completion, Operation, Ring, Wait};
 use crate::affinity::Affinity;
 use crate::clock::Clock;
 use crate::computations::Computations;
-use crate::context::{Context, Events, MachineId, UserData};
+use crate::connection::Connection;
+use crate::context::{Context, Events, UserData};
 use crate::counters::Counters;
-use crate::current_shard::as_shard;
 use crate::files::{Disks, Files};
 use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::load::LoadMeter;
@@ -35,7 +35,6 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A state machine and the event loop's state for it.
 struct HostedMachine<M> {
-    shard: ShardId,
     machine: Box<dyn Machine<Message = M>>,
     effects: Effects<M>,
     /// Its inline writes that have succeeded. They precede all queued events.
@@ -48,11 +47,30 @@ struct HostedMachine<M> {
     stopped: bool,
 }
 
+impl<M: Send + 'static> HostedMachine<M> {
+    fn step(&mut self, counters: &Counters, now: Now, event: Event<M>) {
+        if !self.stopped {
+            counters.events.add(1);
+            self.stepped = true;
+            self.machine.step(now, event, &mut self.effects);
+        }
+    }
+
+    fn step_written(&mut self, counters: &Counters, now: Now) {
+        if !self.stopped {
+            counters.events.add(self.written.len() as u64);
+            self.stepped = true;
+            self.machine.step_written(now, &self.written, &mut self.effects);
+        }
+        self.written.clear();
+    }
+}
+
 /// The effects of a turn that are performed after its file effects, in this order.
 struct Deferred<M> {
-    mesh: Vec<(MachineId, MeshEffect<M>)>,
-    sockets: Vec<(MachineId, SocketEffect)>,
-    stopped: Vec<MachineId>,
+    mesh: Vec<MeshEffect<M>>,
+    sockets: Vec<SocketEffect>,
+    is_stopped: bool,
 }
 
 enum MeshEffect<M> {
@@ -60,10 +78,9 @@ enum MeshEffect<M> {
     Post { to: ShardId, message: M },
 }
 
-/// One thread's state machines and I/O resources.
+/// One thread's state machine and I/O resources.
 pub(crate) struct Core<M> {
-    machines: Vec<HostedMachine<M>>,
-    shards: Vec<ShardId>,
+    hosted: HostedMachine<M>,
     ring: Ring<UserData>,
     network: Network,
     files: Files,
@@ -73,7 +90,6 @@ pub(crate) struct Core<M> {
     events: Events<M>,
     // Reused across turns to avoid allocation.
     deferred: Deferred<M>,
-
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
@@ -86,9 +102,9 @@ pub(crate) struct Core<M> {
     release_at: Instant,
     monitor: Option<Monitor>,
     load: LoadMeter,
-    /// When the machines next learn the busy time.
+    /// When the machine next learns the busy time.
     sample_at: Instant,
-    /// `sample_at` while a machine expects requests. A pause shows only as a late wake-up.
+    /// `sample_at` while the machine expects requests. A pause shows only as a late wake-up.
     watch_at: Instant,
     io_sample: IoSample,
     measure_memory: fn() -> Option<Space>,
@@ -97,9 +113,8 @@ pub(crate) struct Core<M> {
 }
 
 impl<M: Send + 'static> Core<M> {
-    /// `machines` must be in the order that `links` was built with.
     pub(crate) fn new(
-        machines: Vec<(ShardId, Box<dyn Machine<Message = M>>)>,
+        machine: Box<dyn Machine<Message = M>>,
         ring: Ring<UserData>,
         links: Links<M>,
         settings: &Settings,
@@ -108,40 +123,30 @@ impl<M: Send + 'static> Core<M> {
     ) -> Self {
         let counters = shared.counters(links.thread());
         let eventfd = Arc::clone(shared.eventfd(links.thread()));
-        let shards: Vec<ShardId> = machines.iter().map(|(shard, _)| *shard).collect();
-        let machines: Vec<HostedMachine<M>> = machines
-            .into_iter()
-            .map(|(shard, machine)| HostedMachine {
-                shard,
-                machine,
-                effects: Effects::new(),
-                written: Vec::new(),
-                wake_at: Instant::FAR_FUTURE,
-                stepped: false,
-                is_timed: false,
-                stopped: false,
-            })
-            .collect();
-        let events = (0..machines.len()).map(|id| (id as MachineId, Event::Started)).collect();
+        let hosted = HostedMachine {
+            machine,
+            effects: Effects::new(),
+            written: Vec::new(),
+            wake_at: Instant::FAR_FUTURE,
+            stepped: false,
+            is_timed: false,
+            stopped: false,
+        };
         let spinner = Spinner::new(ring.polls_cheaply());
-        let polling = Polling::new(shards.iter().any(|shard| settings.polls(*shard)));
-        let urgent = shards.iter().position(|shard| Some(*shard) == settings.urgent_shard);
-        let urgent = urgent.map(|index| index as MachineId);
-        let node = (Arc::clone(&shared), Arc::clone(&disks));
-        let files = Files::new(settings, node, links.thread(), urgent);
+        let polling = Polling::new(settings.polls(links.shard()));
+        let files = Files::new(settings, (Arc::clone(&shared), Arc::clone(&disks)), links.thread());
         let (jobs, release_memory) = (shared.computations.clone(), settings.release_memory);
         Self {
             computations: Computations::new(jobs, Arc::clone(&eventfd), release_memory),
             remote: Remote::new(settings.remote_storage.clone(), eventfd),
-            network: Network::new(settings, machines.len(), Arc::clone(&shared), links.thread()),
-            load: LoadMeter::new(settings.recorder.clone(), shards.clone()),
+            network: Network::new(settings, Arc::clone(&shared), links.thread()),
+            load: LoadMeter::new(settings.recorder.clone(), links.shard()),
             files,
-            machines,
-            shards,
+            hosted,
             ring,
             links,
-            events,
-            deferred: Deferred { mesh: Vec::new(), sockets: Vec::new(), stopped: Vec::new() },
+            events: vec![Event::Started],
+            deferred: Deferred { mesh: Vec::new(), sockets: Vec::new(), is_stopped: false },
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner,
@@ -224,8 +229,8 @@ impl<M: Send + 'static> Core<M> {
         self.sample_at = now + io_api::BUSY_SAMPLE_INTERVAL;
         self.load.sample(now, &self.counters);
         let total = Duration::from_nanos(self.counters.busy_nanos.read());
-        self.machines.iter_mut().for_each(|hosted| hosted.machine.sample_busy_time(now, total));
-        let is_watched = self.machines.iter().any(|hosted| hosted.machine.expects_requests(now));
+        self.hosted.machine.sample_busy_time(now, total);
+        let is_watched = self.hosted.machine.expects_requests(now);
         self.watch_at = if is_watched { self.sample_at } else { Instant::FAR_FUTURE };
     }
 
@@ -239,8 +244,8 @@ impl<M: Send + 'static> Core<M> {
         }
         sample.cold_reads = self.network.cold_reads.take_sample();
         sample.turn_delay = self.load.take_delay();
-        sample.memory = self.shards.contains(&ShardId(0)).then(self.measure_memory).flatten();
-        for rates in self.machines.iter_mut().filter_map(|it| it.machine.schedule_io(now, sample)) {
+        sample.memory = (self.links.shard() == ShardId(0)).then(self.measure_memory).flatten();
+        if let Some(rates) = self.hosted.machine.schedule_io(now, sample) {
             self.disks.limit(rates);
             self.network.cold_reads.set_rate(rates.cold_reads);
             self.remote.set_budgets(&rates.budgets);
@@ -250,43 +255,40 @@ impl<M: Send + 'static> Core<M> {
     /// Whether the next turn may skip polling for input, because it only finishes writes and sends.
     /// Work that is sliced over turns must let input in between its slices.
     fn may_follow_up(&self, now: Instant) -> bool {
-        let is_result = |(_, event): &(MachineId, Event<M>)| {
+        let is_result = |event: &Event<M>| {
             matches!(event, Event::Sent { .. } | Event::File { outcome: FileOutcome::Done(_), .. })
         };
         self.has_events()
             && self.events.iter().all(is_result)
             && !self.network.is_busy()
-            && self.machines.iter().all(|hosted| hosted.wake_at > now)
+            && self.hosted.wake_at > now
     }
 
     #[inline(always)]
     fn start_turn(&mut self, now: Now) {
         self.counters.turns.add(1);
         self.load.start_turn(now.mono, &self.counters);
-        for hosted in self.machines.iter_mut().filter(|hosted| !hosted.written.is_empty()) {
-            step_written(hosted, &self.counters, now);
+        if !self.hosted.written.is_empty() {
+            self.hosted.step_written(&self.counters, now);
         }
         if !self.events.is_empty() {
-            for (owner, event) in self.events.drain(..) {
-                step(&mut self.machines, &self.counters, owner, now, event);
+            for event in self.events.drain(..) {
+                self.hosted.step(&self.counters, now, event);
             }
         }
     }
 
     /// A turn that has not polled leaves nothing to flush but its effects.
     fn finish_turn(&mut self, started: Instant, now: Now, has_polled: bool) {
-        let (mut has_effects, mut is_timed) = (false, false);
-        for hosted in &mut self.machines {
-            if std::mem::take(&mut hosted.stepped) {
-                as_shard(hosted.shard, || hosted.machine.end_of_turn(now, &mut hosted.effects));
-                hosted.is_timed = hosted.machine.times_turns();
-                has_effects |= !hosted.effects.is_empty();
-                if hosted.effects.has_failure() {
-                    fail(&self.shared, &mut hosted.effects);
-                }
+        let hosted = &mut self.hosted;
+        if std::mem::take(&mut hosted.stepped) {
+            hosted.machine.end_of_turn(now, &mut hosted.effects);
+            hosted.is_timed = hosted.machine.times_turns();
+            if hosted.effects.has_failure() {
+                fail(&self.shared, &mut hosted.effects);
             }
-            is_timed |= hosted.is_timed;
         }
+        let has_effects = !hosted.effects.is_empty();
         if self.shared.failure().is_some() {
             // After a failure no effect is performed, not even a response.
             return;
@@ -298,10 +300,8 @@ impl<M: Send + 'static> Core<M> {
         if has_effects || has_polled {
             self.flush(now.mono);
         }
-        if is_timed {
-            for hosted in self.machines.iter_mut().filter(|hosted| hosted.is_timed) {
-                hosted.machine.turn_took(self.clock.mono().since(started));
-            }
+        if self.hosted.is_timed {
+            self.hosted.machine.turn_took(self.clock.mono().since(started));
         }
     }
 
@@ -319,15 +319,13 @@ impl<M: Send + 'static> Core<M> {
         if !self.links.is_empty() || !self.handed_over.is_empty() {
             self.take_incoming(now.mono);
         }
-        for (owner, hosted) in self.machines.iter_mut().enumerate() {
-            if hosted.wake_at <= now.mono {
-                hosted.wake_at = Instant::FAR_FUTURE;
-                self.events.push((owner as MachineId, Event::WakeUp));
-            }
+        if self.hosted.wake_at <= now.mono {
+            self.hosted.wake_at = Instant::FAR_FUTURE;
+            self.events.push(Event::WakeUp);
         }
         if self.shared.is_stopping() && !self.is_stop_delivered {
             self.is_stop_delivered = true;
-            self.events.extend((0..self.shards.len()).map(|id| (id as MachineId, Event::Stop)));
+            self.events.push(Event::Stop);
         }
     }
 
@@ -355,12 +353,12 @@ impl<M: Send + 'static> Core<M> {
                 }
             }
             UserData::Accept(number) => self.network.on_accepted(number, completion, &mut ctx),
-            UserData::Readable(owner, socket) => {
-                self.network.on_readable((owner, socket), &completion, &mut ctx);
+            UserData::Readable(socket) => {
+                self.network.on_readable(socket, &completion, &mut ctx);
             }
-            UserData::Writable(owner, socket) => {
-                self.machines[usize::from(owner)].machine.on_writable(now, socket);
-                self.network.on_writable((owner, socket), completion, &mut ctx);
+            UserData::Writable(socket) => {
+                self.hosted.machine.on_writable(now, socket);
+                self.network.on_writable(socket, completion, &mut ctx);
             }
         }
     }
@@ -373,7 +371,7 @@ impl<M: Send + 'static> Core<M> {
     }
 
     fn receive_hand_over(&mut self, transfer: Transfer, now: Instant) {
-        if self.machines[usize::from(transfer.owner())].stopped {
+        if self.hosted.stopped {
             return;
         }
         let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
@@ -384,12 +382,12 @@ impl<M: Send + 'static> Core<M> {
     }
 
     fn receive(&mut self, now: Now) {
-        let Self { network, ring, events, machines, counters, .. } = self;
+        let Self { network, ring, events, hosted, counters, .. } = self;
         let mut ctx = Context { ring, events, now: now.mono };
         for _ in 0..network.readable_count() {
-            let window = |id, socket| machines[usize::from(id)].machine.receive_window(socket);
-            if let Some((owner, event)) = network.receive(&mut ctx, window) {
-                step(machines, counters, owner, now, event);
+            let window = |socket| hosted.machine.receive_window(socket);
+            if let Some(event) = network.receive(&mut ctx, window) {
+                hosted.step(counters, now, event);
             }
         }
     }
@@ -397,52 +395,45 @@ impl<M: Send + 'static> Core<M> {
     /// Performs file effects, and defers messages and socket effects. Each kind keeps its order.
     fn dispatch_effects(&mut self, now: Instant) {
         let mut ctx = Context { ring: &mut self.ring, events: &mut self.events, now };
-        for (index, hosted) in self.machines.iter_mut().enumerate() {
-            if hosted.effects.is_empty() {
-                continue;
-            }
-            let owner = index as MachineId;
-            let (effects, spares) = hosted.effects.drain_with_spares();
-            for effect in effects {
-                match effect {
-                    Effect::File(FileEffect::Write { token, file, position, parts }) => {
-                        let write = (owner, token);
-                        match self.files.perform_write(write, file, position, parts, &mut ctx) {
-                            true if ctx.events.is_empty() => hosted.written.push(token),
-                            true => ctx.done(owner, token, Ok(())),
-                            false => {}
-                        }
+        let (effects, spares) = self.hosted.effects.drain_with_spares();
+        for effect in effects {
+            match effect {
+                Effect::File(FileEffect::Write { token, file, position, parts }) => {
+                    match self.files.perform_write(token, file, position, parts, &mut ctx) {
+                        true if ctx.events.is_empty() => self.hosted.written.push(token),
+                        true => ctx.done(token, Ok(())),
+                        false => {}
                     }
-                    Effect::File(effect) => self.files.perform(owner, effect, &mut ctx),
-                    // This only queues the data, so the turn's writes and messages still go first.
-                    Effect::Socket(SocketEffect::Send { socket, parts })
-                        if self.deferred.sockets.is_empty() =>
-                    {
-                        spares.recycle(self.network.queue(owner, socket, parts, &self.files, now));
-                    }
-                    Effect::Socket(effect) => self.deferred.sockets.push((owner, effect)),
-                    Effect::Mesh { to, lane, is_lazy, message } => {
-                        let send = MeshEffect::Send { to, lane, is_lazy, message };
-                        self.deferred.mesh.push((owner, send));
-                    }
-                    Effect::Post { to, message } => {
-                        self.deferred.mesh.push((owner, MeshEffect::Post { to, message }));
-                    }
-                    Effect::Remote(effect) => {
-                        self.remote.start(owner, *effect, &self.files, self.clock)
-                    }
-                    Effect::SetRemoteThreads(threads) => self.remote.resize(threads),
-                    Effect::Compute(computation) => self.computations.start(owner, computation),
-                    Effect::WakeAt(at) => hosted.wake_at = at,
-                    Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
-                    Effect::Report(report) => {
-                        if let Some(monitor) = &self.monitor {
-                            monitor.publish(self.shards[index], self.clock.mono(), report);
-                        }
-                    }
-                    Effect::Stopped => self.deferred.stopped.push(owner),
-                    Effect::Fail { .. } => unreachable!("a failure ends the turn"),
                 }
+                Effect::File(effect) => self.files.perform(effect, &mut ctx),
+                // This only queues the data, so the turn's writes and messages still go first.
+                Effect::Socket(SocketEffect::Send { socket, parts })
+                    if self.deferred.sockets.is_empty() =>
+                {
+                    spares.recycle(self.network.queue(socket, parts, &self.files, now));
+                }
+                Effect::Socket(effect) => self.deferred.sockets.push(effect),
+                Effect::Mesh { to, lane, is_lazy, message } => {
+                    self.deferred.mesh.push(MeshEffect::Send { to, lane, is_lazy, message });
+                }
+                Effect::Post { to, message } => {
+                    self.deferred.mesh.push(MeshEffect::Post { to, message });
+                }
+                Effect::Remote(effect) => self.remote.start(*effect, &self.files, self.clock),
+                Effect::SetRemoteThreads(threads) => self.remote.resize(threads),
+                Effect::Compute(computation) => self.computations.start(computation),
+                Effect::WakeAt(at) => self.hosted.wake_at = at,
+                Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
+                Effect::Report(report) => {
+                    if let Some(monitor) = &self.monitor {
+                        monitor.publish(self.links.shard(), self.clock.mono(), report);
+                    }
+                }
+                Effect::Stopped => {
+                    assert!(!self.hosted.stopped, "a machine stopped twice");
+                    (self.hosted.stopped, self.deferred.is_stopped) = (true, true);
+                }
+                Effect::Fail { .. } => unreachable!("a failure ends the turn"),
             }
         }
     }
@@ -459,66 +450,54 @@ impl<M: Send + 'static> Core<M> {
     #[inline(never)]
     fn perform_mesh(&mut self) {
         let Self { events, links, deferred, .. } = self;
-        for (owner, effect) in deferred.mesh.drain(..) {
+        for effect in deferred.mesh.drain(..) {
             match effect {
                 MeshEffect::Send { to, lane, is_lazy, message } => {
-                    let from = self.shards[usize::from(owner)];
-                    links.send((owner, from), to, (lane, is_lazy), message, events);
+                    links.send(to, (lane, is_lazy), message, events);
                 }
-                MeshEffect::Post { to, message } => links.post(owner, to, message),
+                MeshEffect::Post { to, message } => links.post(to, message),
             }
         }
     }
 
     #[inline(never)]
     fn perform_sockets(&mut self, now: Instant) {
-        let Self { ring, events, files, network, links, deferred, shards, shared, .. } = self;
+        let Self { ring, events, files, network, links, deferred, shared, .. } = self;
         let mut ctx = Context { ring, events, now };
-        for (owner, effect) in deferred.sockets.drain(..) {
+        for effect in deferred.sockets.drain(..) {
             match effect {
                 SocketEffect::Send { socket, parts } => {
-                    network.queue(owner, socket, parts, files, now);
+                    network.queue(socket, parts, files, now);
                 }
                 SocketEffect::HandOver { socket, to, listener } => {
-                    let location = links.location(to);
-                    let Some(connection) = network.release(owner, socket) else { continue };
+                    let Some(connection) = network.release(socket) else { continue };
                     shared.inbound.assign(to, &connection.socket);
-                    let (socket, peer) = (connection.socket, connection.peer);
-                    let transport = connection.transport;
-                    let accepted =
-                        HandedOver { owner: location.owner, socket, listener, peer, transport };
-                    links.hand_over(
-                        location.thread,
-                        Transfer::Accepted(accepted),
-                        &mut self.handed_over,
-                    );
+                    let Connection { socket, peer, transport, .. } = connection;
+                    let accepted = HandedOver { socket, listener, peer, transport };
+                    links.hand_over(to, Transfer::Accepted(accepted), &mut self.handed_over);
                 }
                 SocketEffect::Move { socket, to, state } => {
-                    let (location, connection) =
-                        (links.location(to), network.detach(owner, socket, ctx.ring));
+                    let connection = network.detach(socket, ctx.ring);
                     connection.iter().for_each(|it| shared.inbound.assign(to, &it.socket));
-                    let moved = Box::new(Moved { owner: location.owner, connection, state });
-                    links.hand_over(location.thread, Transfer::Moved(moved), &mut self.handed_over);
+                    let moved = Box::new(Moved { connection, state });
+                    links.hand_over(to, Transfer::Moved(moved), &mut self.handed_over);
                 }
-                effect => network.perform((owner, shards[usize::from(owner)]), effect, &mut ctx),
+                effect => network.perform(links.shard(), effect, &mut ctx),
             }
         }
     }
 
-    /// Drains send queues, stops machines, and wakes the threads that were sent messages.
+    /// Drains send queues, finishes a stop, and wakes the threads that were sent messages.
     fn flush(&mut self, now: Instant) {
-        let Self { ring, events, files, network, links, shards, shared, counters, .. } = self;
+        let Self { ring, events, files, network, links, shared, counters, .. } = self;
         let mut ctx = Context { ring, events, now };
         network.send(files, &mut ctx);
-        while let Some(owner) = self.deferred.stopped.pop() {
-            let hosted = &mut self.machines[usize::from(owner)];
-            assert!(!hosted.stopped, "a machine stopped twice");
-            hosted.stopped = true;
-            hosted.wake_at = Instant::FAR_FUTURE;
-            network.close_all(owner, &mut ctx);
+        if std::mem::take(&mut self.deferred.is_stopped) {
+            self.hosted.wake_at = Instant::FAR_FUTURE;
+            network.close_all(&mut ctx);
             shared.machine_stopped();
         }
-        links.end_of_turn(shards, events, |thread| {
+        links.end_of_turn(events, |thread| {
             if shared.must_wake(thread) {
                 counters.wakes_sent.add(1);
                 match shared.ring_handle(thread) {
@@ -609,20 +588,20 @@ impl<M: Send + 'static> Core<M> {
     }
 
     fn has_events(&self) -> bool {
-        !self.events.is_empty() || self.machines.iter().any(|hosted| !hosted.written.is_empty())
+        !self.events.is_empty() || !self.hosted.written.is_empty()
     }
 
     fn is_busy(&self) -> bool {
         self.has_events() || !self.handed_over.is_empty() || self.network.is_busy()
     }
 
-    /// The earliest timer of the machines, the network and the lane backlogs.
+    /// The earliest timer of the machine, the network and the lane backlogs.
     fn deadline(&self) -> Instant {
         let mut at = self.network.next_deadline();
         if self.links.has_backlog() {
             at = at.min(self.clock.mono() + BACKLOG_RETRY);
         }
-        self.machines.iter().fold(at, |at, hosted| at.min(hosted.wake_at))
+        at.min(self.hosted.wake_at)
     }
 
     /// Unless it returns [`Wait::No`], other threads wake this one from now on.
@@ -644,31 +623,6 @@ impl<M: Send + 'static> Core<M> {
         }
         wait
     }
-}
-
-fn step<M: Send + 'static>(
-    machines: &mut [HostedMachine<M>],
-    counters: &Counters,
-    owner: MachineId,
-    now: Now,
-    event: Event<M>,
-) {
-    let hosted = &mut machines[usize::from(owner)];
-    if !hosted.stopped {
-        counters.events.add(1);
-        hosted.stepped = true;
-        as_shard(hosted.shard, || hosted.machine.step(now, event, &mut hosted.effects));
-    }
-}
-
-fn step_written<M: Send + 'static>(hosted: &mut HostedMachine<M>, counters: &Counters, now: Now) {
-    let HostedMachine { shard, machine, effects, written, stepped, stopped, .. } = hosted;
-    if !*stopped {
-        counters.events.add(written.len() as u64);
-        *stepped = true;
-        as_shard(*shard, || machine.step_written(now, written, effects));
-    }
-    written.clear();
 }
 
 #[cold]

@@ -1,7 +1,7 @@
-//! Limits a core's file operations per disk and machine, and detects slow disks.
+//! Limits a core's file operations per disk, and detects slow disks.
 //!
-//! The cores share the threads of a disk. Each machine may have a few operations of each kind
-//! there, and further ones wait here, so that a machine with thousands does not delay the others.
+//! The cores share the threads of a disk. Each may have a few operations of each kind
+//! there, and further ones wait here, so that a core with thousands does not delay the others.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,8 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::{Duration, Instant, SortedMap};
 use io_api::DiskStall;
-
-use crate::context::MachineId;
 
 /// The limit of operations in flight per queue, unless its kind has a limit below.
 const IN_FLIGHT_MAX: usize = 4;
@@ -32,7 +30,6 @@ const SLOW_FOR: Duration = Duration::from_secs(1);
 /// Identifies one of a core's queues of file operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DiskQueue {
-    pub(crate) owner: MachineId,
     /// None for files on no known disk.
     pub(crate) disk: Option<usize>,
     pub(crate) kind: QueueKind,
@@ -118,8 +115,8 @@ impl<T> DiskQueues<T> {
         self.disks.iter().position(|disk| path.starts_with(disk))
     }
 
-    pub(crate) fn queue_of(&self, owner: MachineId, path: &Path, kind: QueueKind) -> DiskQueue {
-        DiskQueue { owner, disk: self.disk_of(path), kind }
+    pub(crate) fn queue_of(&self, path: &Path, kind: QueueKind) -> DiskQueue {
+        DiskQueue { disk: self.disk_of(path), kind }
     }
 
     pub(crate) fn path_of(&self, disk: usize) -> &Path {
@@ -243,7 +240,7 @@ mod tests {
     #[test]
     fn an_urgent_sync_overtakes_those_that_wait() {
         let mut queues = DiskQueues::new(Vec::new(), Arc::new(Progress::new(0)));
-        let key = DiskQueue { owner: 0, disk: None, kind: QueueKind::Syncs };
+        let key = DiskQueue { disk: None, kind: QueueKind::Syncs };
         (0..100).for_each(|number| _ = queues.admit(key, number, Instant::ZERO));
         assert_eq!(queues.admit_first(key, 100, Instant::ZERO), None);
         let started = [(); 3].map(|()| queues.complete(key, Instant::ZERO));
@@ -255,7 +252,7 @@ mod tests {
         let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
         let mut waiting = queues_of(&["/a"]);
         let mut other = DiskQueues::new(vec!["/a".into()], Arc::clone(&waiting.progress));
-        let queue = waiting.queue_of(0, Path::new("/a/t"), QueueKind::Paths);
+        let queue = waiting.queue_of(Path::new("/a/t"), QueueKind::Paths);
         assert!(waiting.admit(queue, (), at(0)).and(other.admit(queue, (), at(0))).is_some());
         other.complete(queue, at(450));
         assert_eq!(waiting.find_slow(limit, at(549)), None);
@@ -266,13 +263,11 @@ mod tests {
     fn a_stalled_disk_delays_only_its_own_queue() {
         use QueueKind::{Reads, Syncs, Writes};
         let mut queues = queues_of(&["/a", "/ab"]);
-        let stalled = queues.queue_of(0, Path::new("/a/t-0/0.log"), Syncs);
+        let stalled = queues.queue_of(Path::new("/a/t-0/0.log"), Syncs);
         let started = (0..SYNCS_MAX + 2).filter_map(|id| queues.admit(stalled, id, NOW));
         assert!(started.eq(0..SYNCS_MAX));
-        for (owner, path, kind) in
-            [(0, "/ab/t-1", Syncs), (1, "/a/m", Syncs), (0, "/a/t", Reads), (0, "/a/t", Writes)]
-        {
-            let queue = queues.queue_of(owner, Path::new(path), kind);
+        for (path, kind) in [("/ab/t-1", Syncs), ("/a/t", Reads), ("/a/t", Writes)] {
+            let queue = queues.queue_of(Path::new(path), kind);
             assert_eq!(queues.admit(queue, 9, NOW), Some(9), "{path}");
         }
         let next = [(); 3].map(|()| queues.complete(stalled, NOW));
@@ -284,7 +279,7 @@ mod tests {
     fn a_write_back_that_completes_ends_the_stall_of_a_sync_but_not_that_of_a_read() {
         let (ms, mut queues) = (Duration::from_millis, queues_of(&["/a", "/b"]));
         let [read, sync, write_back] = [QueueKind::Reads, QueueKind::Syncs, QueueKind::WriteBacks]
-            .map(|kind| queues.queue_of(0, Path::new("/b/t"), kind));
+            .map(|kind| queues.queue_of(Path::new("/b/t"), kind));
         assert!([read, sync, write_back].iter().all(|it| queues.admit(*it, (), NOW).is_some()));
         assert_eq!(queues.stall(1, NOW + ms(700)), DiskStall { reads: ms(700), writes: ms(700) });
         queues.complete(write_back, NOW + ms(800));
@@ -295,7 +290,7 @@ mod tests {
     #[test]
     fn connections_cannot_fill_the_queue_of_a_stalled_disk() {
         let mut queues = queues_of(&["/a"]);
-        let reads = queues.queue_of(0, Path::new("/a/t"), QueueKind::Reads);
+        let reads = queues.queue_of(Path::new("/a/t"), QueueKind::Reads);
         let add = || queues.check_room(reads).ok().map(|()| queues.admit(reads, (), NOW));
         assert_eq!(std::iter::from_fn(add).count(), READS_MAX + WAITING_FOR_CONNECTIONS_MAX);
         queues.complete(reads, NOW);
@@ -305,7 +300,7 @@ mod tests {
     #[test]
     fn the_writes_of_many_logs_start_in_one_turn() {
         let mut queues = queues_of(&[]);
-        let writes = queues.queue_of(0, Path::new("/a/t"), QueueKind::Writes);
+        let writes = queues.queue_of(Path::new("/a/t"), QueueKind::Writes);
         assert!((0..600).all(|id| queues.admit(writes, id, NOW).is_some()));
     }
 
@@ -313,7 +308,7 @@ mod tests {
     fn a_disk_is_slow_while_a_queue_makes_no_progress_and_a_second_longer() {
         let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
         let mut queues = queues_of(&["/a", "/b"]);
-        let queue = queues.queue_of(0, Path::new("/b/t"), QueueKind::Syncs);
+        let queue = queues.queue_of(Path::new("/b/t"), QueueKind::Syncs);
         assert_eq!([0, 1].map(|id| queues.admit(queue, id, at(500))), [Some(0), Some(1)]);
         assert_eq!(queues.find_slow(limit, at(599)), None);
         queues.complete(queue, at(599));

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Map};
 use bytes::{Bytes, BytesMut};
-use io_api::{Event, FileEffect, FileOutcome, FileRef, IoResult, Token};
+use io_api::{Event, FileEffect, FileOutcome, FileRef, IoResult, SocketId, Token};
 use uring::{OpenFile, io_error, is_shortage};
 
 use self::directory_syncs::DirectorySyncs;
@@ -32,7 +32,7 @@ use self::shortages::despite_shortages;
 pub(crate) use self::throttle::READAHEAD_BYTES;
 use self::workers::Workers;
 use crate::clock::Clock;
-use crate::context::{ConnectionKey, Context, MachineId};
+use crate::context::Context;
 use crate::counters::Counters;
 use crate::disk_queues::{DiskQueue, QueueKind};
 use crate::open_files::OpenFiles;
@@ -92,7 +92,7 @@ struct Read {
     length: u32,
 }
 
-/// Performs the file effects of one core's machines.
+/// Performs the file effects of one shard.
 pub(crate) struct Files {
     /// Keyed by [`FileRef::identity`].
     busy: Map<usize, BusyFile>,
@@ -108,23 +108,21 @@ pub(crate) struct Files {
 }
 
 impl<M> Context<'_, M> {
-    fn complete(&mut self, owner: MachineId, token: Token, outcome: FileOutcome) {
-        self.events.push((owner, Event::File { token, outcome }));
+    fn complete(&mut self, token: Token, outcome: FileOutcome) {
+        self.events.push(Event::File { token, outcome });
     }
 
-    pub(crate) fn done(&mut self, owner: MachineId, token: Token, result: IoResult<()>) {
-        self.complete(owner, token, FileOutcome::Done(result));
+    pub(crate) fn done(&mut self, token: Token, result: IoResult<()>) {
+        self.complete(token, FileOutcome::Done(result));
     }
 }
 
 /// Starting effects.
 impl Files {
-    /// `urgent` is the machine of [`Settings::urgent_shard`], if it is on this core.
     pub(crate) fn new(
         settings: &Settings,
         (shared, disks): (Arc<Shared>, Arc<Disks>),
         thread: usize,
-        urgent: Option<MachineId>,
     ) -> Self {
         Self {
             busy: Map::default(),
@@ -136,7 +134,7 @@ impl Files {
             clock: shared.clock(),
             counters: shared.counters(thread),
             directory_syncs: DirectorySyncs::default(),
-            workers: Workers::new(settings, (shared, disks), thread, urgent),
+            workers: Workers::new(settings, (shared, disks), thread),
         }
     }
 
@@ -151,7 +149,7 @@ impl Files {
     #[inline(always)]
     pub(crate) fn perform_write<M>(
         &mut self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         file: FileRef,
         position: u64,
         parts: Vec<Bytes>,
@@ -161,58 +159,48 @@ impl Files {
             && let Some(open) = handle(&file, ctx.now)
             && open.check_writable().is_ok()
         {
-            return self.write((owner, token), (file, open), position, parts, ctx);
+            return self.write(token, (file, open), position, parts, ctx);
         }
-        self.perform(owner, FileEffect::Write { token, file, position, parts }, ctx);
+        self.perform(FileEffect::Write { token, file, position, parts }, ctx);
         false
     }
 
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
     #[inline(never)]
-    pub(crate) fn perform<M>(
-        &mut self,
-        owner: MachineId,
-        effect: FileEffect<Token>,
-        ctx: &mut Context<'_, M>,
-    ) {
+    pub(crate) fn perform<M>(&mut self, effect: FileEffect<Token>, ctx: &mut Context<'_, M>) {
         if let FileEffect::SyncDirectory { token, directory } = effect {
-            return self.directory_syncs.add(&mut self.workers, (owner, token), directory, ctx.now);
+            return self.directory_syncs.add(&mut self.workers, token, directory, ctx.now);
         }
         self.directory_syncs.submit(&mut self.workers);
         let Some(identity) = file_of(&effect).map(FileRef::identity) else {
             let (path, kind, job) = match effect {
                 FileEffect::Discard { token, path, files } => {
-                    let queue = self.workers.queues.queue_of(owner, &path, QueueKind::Reclaims);
+                    let queue = self.workers.queues.queue_of(&path, QueueKind::Reclaims);
                     let defer = self.workers.reclaims(queue.disk);
                     (path.clone(), QueueKind::Paths, jobs::remove(token, path, files, defer))
                 }
                 effect => jobs::on_path(effect),
             };
-            let queue = self.workers.queues.queue_of(owner, &path, kind);
+            let queue = self.workers.queues.queue_of(&path, kind);
             return self.workers.submit(queue, job, ctx.now);
         };
         let ready = match self.busy.get_mut(&identity) {
-            Some(busy) => busy.admit(owner, effect),
+            Some(busy) => busy.admit(effect),
             None => Some(effect),
         };
         if let Some(effect) = ready {
-            self.open_and_perform(owner, effect, ctx);
+            self.open_and_perform(effect, ctx);
         }
     }
 
-    fn open_and_perform<M>(
-        &mut self,
-        owner: MachineId,
-        effect: FileEffect<Token>,
-        ctx: &mut Context<'_, M>,
-    ) {
+    fn open_and_perform<M>(&mut self, effect: FileEffect<Token>, ctx: &mut Context<'_, M>) {
         let file = file_of(&effect).expect("the effect is on a file");
         if let Some(open) = handle(file, ctx.now) {
-            return self.perform_on(open, owner, effect, ctx);
+            return self.perform_on(open, effect, ctx);
         }
         let (file, create) = (file.clone(), creates(&effect));
         self.busy_mut(&file).is_blocked = true;
-        let (queue, open) = self.prepare_open(owner, &file, create);
+        let (queue, open) = self.prepare_open(&file, create);
         let job: Job =
             Box::new(move |shared| JobResult::Opened(effect, open.perform(&file, shared)));
         self.workers.submit(queue, job, ctx.now);
@@ -221,24 +209,23 @@ impl Files {
     fn perform_on<M>(
         &mut self,
         open: Arc<OpenFile>,
-        owner: MachineId,
         effect: FileEffect<Token>,
         ctx: &mut Context<'_, M>,
     ) {
         if creates(&effect)
             && let Err(error) = open.check_writable()
         {
-            return fail(owner, &effect, &error, ctx);
+            return fail(&effect, &error, ctx);
         }
         let disk = open.disk();
-        let queue = |kind| DiskQueue { owner, disk, kind };
+        let queue = |kind| DiskQueue { disk, kind };
         let (kind, job): (QueueKind, Job) = match effect {
             FileEffect::Read { token, file, position, length } => {
-                return self.read(owner, token, Read { file, open, position, length }, ctx);
+                return self.read(token, Read { file, open, position, length }, ctx);
             }
             FileEffect::Write { token, file, position, parts } => {
-                if self.write((owner, token), (file, open), position, parts, ctx) {
-                    ctx.done(owner, token, Ok(()));
+                if self.write(token, (file, open), position, parts, ctx) {
+                    ctx.done(token, Ok(()));
                 }
                 return;
             }
@@ -253,7 +240,7 @@ impl Files {
             // Each of its writes has included a sync.
             FileEffect::Sync { token, .. } if open.is_write_through() => {
                 self.counters.syncs.add(1);
-                return ctx.done(owner, token, Ok(()));
+                return ctx.done(token, Ok(()));
             }
             FileEffect::Sync { token, file } => {
                 let sync = move |_: &Shared| {
@@ -265,7 +252,7 @@ impl Files {
             }
             FileEffect::WriteBack { token, file, position, length } => {
                 let Some(length) = whole_pages(position, length) else {
-                    return ctx.done(owner, token, Ok(()));
+                    return ctx.done(token, Ok(()));
                 };
                 let begin = self.busy_mut(&file).on_write_back_queued();
                 let throttle = Arc::clone(self.workers.disks.throttle(disk));
@@ -294,7 +281,7 @@ impl Files {
     #[inline(always)]
     fn write<M>(
         &mut self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         (file, open): (FileRef, Arc<OpenFile>),
         position: u64,
         parts: Vec<Bytes>,
@@ -310,11 +297,11 @@ impl Files {
             || self.workers.queues.is_slow(disk, ctx.now)
             || !written_at.is_some_and(is_warm)
         {
-            self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+            self.write_on_thread(token, (file, open), position, parts, ctx.now);
             return false;
         }
         if open.is_write_contended() {
-            return self.write_contended((owner, token), (file, open), position, parts, ctx.now);
+            return self.write_contended(token, (file, open), position, parts, ctx.now);
         }
         let started = self.clock.mono();
         let result = open.write(&parts, position);
@@ -329,10 +316,10 @@ impl Files {
                 return true;
             }
             Err(error) if is_shortage(&error) => {
-                self.write_on_thread((owner, token), (file, open), position, parts, ctx.now);
+                self.write_on_thread(token, (file, open), position, parts, ctx.now);
             }
             Err(error) => {
-                ctx.done(owner, token, Err(io_error(WRITE, file.path().display(), &error)));
+                ctx.done(token, Err(io_error(WRITE, file.path().display(), &error)));
             }
         }
         false
@@ -342,7 +329,7 @@ impl Files {
     #[inline(never)]
     fn write_contended(
         &mut self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         (file, open): (FileRef, Arc<OpenFile>),
         position: u64,
         parts: Vec<Bytes>,
@@ -354,12 +341,12 @@ impl Files {
         }
         self.counters.contended_writes.add(1);
         if open.shares_write_lock() && !is_large(&parts) {
-            let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
+            let queue = DiskQueue { disk: open.disk(), kind: QueueKind::Writes };
             let job = self
                 .modification(token, file, WRITE, move || open.write_blocking(&parts, position));
             self.workers.submit_batched(queue, job, now);
         } else {
-            self.write_on_thread((owner, token), (file, open), position, parts, now);
+            self.write_on_thread(token, (file, open), position, parts, now);
         }
         false
     }
@@ -367,13 +354,13 @@ impl Files {
     #[inline(never)]
     fn write_on_thread(
         &mut self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         (file, open): (FileRef, Arc<OpenFile>),
         position: u64,
         parts: Vec<Bytes>,
         now: Instant,
     ) {
-        let queue = DiskQueue { owner, disk: open.disk(), kind: QueueKind::Writes };
+        let queue = DiskQueue { disk: open.disk(), kind: QueueKind::Writes };
         if open.is_write_through() {
             self.busy_mut(&file).is_blocked = true;
             let job = jobs::write_through(token, (file, open), position, parts);
@@ -406,13 +393,7 @@ impl Files {
         })
     }
 
-    fn read<M>(
-        &mut self,
-        owner: MachineId,
-        token: Token,
-        mut read: Read,
-        ctx: &mut Context<'_, M>,
-    ) {
+    fn read<M>(&mut self, token: Token, mut read: Read, ctx: &mut Context<'_, M>) {
         let mut capacity = read.length.min(UNCHECKED_READ_BYTES_MAX);
         // `fstat` on a remote file could block, so its buffer grows instead.
         if capacity < read.length && !read.open.is_remote() {
@@ -423,16 +404,16 @@ impl Files {
                     capacity = read.length;
                 }
                 Err(error) if is_shortage(&error) => {}
-                Err(error) => return self.end_read((owner, token), &read, Err(error), ctx),
+                Err(error) => return self.end_read(token, &read, Err(error), ctx),
             }
         }
-        self.continue_read((owner, token), read, BytesMut::with_capacity(capacity as usize), ctx);
+        self.continue_read(token, read, BytesMut::with_capacity(capacity as usize), ctx);
     }
 
     /// Reads cached data inline, and the rest on a disk thread.
     fn continue_read<M>(
         &mut self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         read: Read,
         mut buffer: BytesMut,
         ctx: &mut Context<'_, M>,
@@ -448,13 +429,13 @@ impl Files {
                 _ => read.open.read_cached(&mut buffer, position, left as usize),
             };
             match cached {
-                Ok(0) => return self.end_read((owner, token), &read, Ok(buffer), ctx),
+                Ok(0) => return self.end_read(token, &read, Ok(buffer), ctx),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break (position, left),
-                Err(error) => return self.end_read((owner, token), &read, Err(error), ctx),
+                Err(error) => return self.end_read(token, &read, Err(error), ctx),
             }
         };
-        let queue = DiskQueue { owner, disk: read.open.disk(), kind: QueueKind::Reads };
+        let queue = DiskQueue { disk: read.open.disk(), kind: QueueKind::Reads };
         let range = position..position + u64::from(length);
         self.busy_mut(&read.file).reads.push(range.clone());
         let throttle = Arc::clone(self.workers.disks.throttle(queue.disk));
@@ -470,7 +451,7 @@ impl Files {
 
     fn end_read<M>(
         &self,
-        (owner, token): (MachineId, Token),
+        token: Token,
         read: &Read,
         result: io::Result<BytesMut>,
         ctx: &mut Context<'_, M>,
@@ -478,7 +459,7 @@ impl Files {
         let result = result
             .inspect(|buffer| self.counters.file_read_bytes.add(buffer.len() as u64))
             .map_err(|error| io_error(READ, read.file.path().display(), &error));
-        ctx.complete(owner, token, FileOutcome::Read(result.map(BytesMut::freeze)));
+        ctx.complete(token, FileOutcome::Read(result.map(BytesMut::freeze)));
     }
 
     fn busy_mut(&mut self, file: &FileRef) -> &mut BusyFile {
@@ -491,10 +472,7 @@ impl Files {
     /// Handles the disk threads' results, and returns the next one for a connection. Each turn must
     /// call this until it returns `None`.
     #[inline]
-    pub(crate) fn poll<M>(
-        &mut self,
-        ctx: &mut Context<'_, M>,
-    ) -> Option<(ConnectionKey, SliceEvent)> {
+    pub(crate) fn poll<M>(&mut self, ctx: &mut Context<'_, M>) -> Option<(SocketId, SliceEvent)> {
         while let Some((queue, result)) = self.workers.next_result(ctx.now) {
             if let Some(event) = self.on_result(queue, result, ctx) {
                 return Some(event);
@@ -512,30 +490,29 @@ impl Files {
         queue: DiskQueue,
         result: JobResult,
         ctx: &mut Context<'_, M>,
-    ) -> Option<(ConnectionKey, SliceEvent)> {
-        let owner = queue.owner;
+    ) -> Option<(SocketId, SliceEvent)> {
         match result {
             JobResult::None => {}
-            JobResult::Outcome(token, outcome) => ctx.complete(owner, token, outcome),
+            JobResult::Outcome(token, outcome) => ctx.complete(token, outcome),
             JobResult::Then(kind, job) => {
                 self.workers.submit(DiskQueue { kind, ..queue }, job, ctx.now);
             }
-            JobResult::Opened(effect, result) => self.on_opened(owner, effect, result, ctx),
+            JobResult::Opened(effect, result) => self.on_opened(effect, result, ctx),
             JobResult::OpenedToSend(socket, file, result) => {
                 if result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
                     file.mark_failed_send();
                 }
                 let result = result.map(drop).map_err(|error| unsendable(&file, &error));
-                return Some(((owner, socket), SliceEvent::Opened(result)));
+                return Some((socket, SliceEvent::Opened(result)));
             }
             JobResult::Prefetched(socket, result) => {
-                return Some(((owner, socket), SliceEvent::Prefetched(result)));
+                return Some((socket, SliceEvent::Prefetched(result)));
             }
             JobResult::Read(token, read, range, result, buffer) => {
                 let file = read.file.clone();
                 match result {
-                    Ok(1..) => self.continue_read((owner, token), read, buffer, ctx),
-                    ended => self.end_read((owner, token), &read, ended.map(|_| buffer), ctx),
+                    Ok(1..) => self.continue_read(token, read, buffer, ctx),
+                    ended => self.end_read(token, &read, ended.map(|_| buffer), ctx),
                 }
                 self.busy_mut(&file).on_read(&range);
                 self.run_unblocked(&file, None, ctx);
@@ -543,22 +520,22 @@ impl Files {
             JobResult::Synced(token, file, result) => {
                 self.counters.syncs.add(1);
                 let busy = self.busy.get_mut(&file.identity()).filter(|_| result.is_ok());
-                if !busy.is_some_and(|busy| busy.defers_sync(owner, token)) {
-                    ctx.done(owner, token, result);
+                if !busy.is_some_and(|busy| busy.defers_sync(token)) {
+                    ctx.done(token, result);
                 }
             }
             JobResult::DirectorySynced(tokens, result) => {
-                tokens.into_iter().for_each(|token| ctx.done(owner, token, result.clone()));
+                tokens.into_iter().for_each(|token| ctx.done(token, result.clone()));
             }
             JobResult::WrittenBack(token, file, result) => {
-                ctx.done(owner, token, result.clone());
-                for (owner, token) in self.busy_mut(&file).on_written_back(&result) {
-                    ctx.done(owner, token, result.clone());
+                ctx.done(token, result.clone());
+                for token in self.busy_mut(&file).on_written_back(&result) {
+                    ctx.done(token, result.clone());
                 }
                 self.run_unblocked(&file, None, ctx);
             }
             JobResult::Modified(token, file, result) => {
-                ctx.done(owner, token, result.map(|it| self.counters.file_written_bytes.add(it)));
+                ctx.done(token, result.map(|it| self.counters.file_written_bytes.add(it)));
                 self.busy_mut(&file).is_blocked = false;
                 self.run_unblocked(&file, None, ctx);
             }
@@ -571,7 +548,7 @@ impl Files {
                     let queue = DiskQueue { kind: QueueKind::Closes, ..queue };
                     self.workers.submit(queue, close, ctx.now);
                 }
-                ctx.done(owner, token, result);
+                ctx.done(token, result);
             }
         }
         None
@@ -606,7 +583,6 @@ impl Files {
 
     fn on_opened<M>(
         &mut self,
-        owner: MachineId,
         effect: FileEffect<Token>,
         result: io::Result<Opened>,
         ctx: &mut Context<'_, M>,
@@ -616,16 +592,16 @@ impl Files {
         let opened = match result {
             Ok(opened) => opened,
             Err(error) => {
-                fail(owner, &effect, &error, ctx);
+                fail(&effect, &error, ctx);
                 return self.run_unblocked(&file, None, ctx);
             }
         };
         match effect {
             // The file is already empty, typically because opening created it.
             FileEffect::Truncate { token, length: 0, .. } if opened.is_unallocated => {
-                ctx.done(owner, token, Ok(()));
+                ctx.done(token, Ok(()));
             }
-            effect => self.perform_on(Arc::clone(&opened.handle), owner, effect, ctx),
+            effect => self.perform_on(Arc::clone(&opened.handle), effect, ctx),
         }
         self.run_unblocked(&file, Some(&opened.handle), ctx);
     }
@@ -637,10 +613,10 @@ impl Files {
         open: Option<&Arc<OpenFile>>,
         ctx: &mut Context<'_, M>,
     ) {
-        while let Some((owner, effect)) = self.busy_mut(file).next_ready() {
+        while let Some(effect) = self.busy_mut(file).next_ready() {
             match open {
-                Some(open) => self.perform_on(Arc::clone(open), owner, effect, ctx),
-                None => self.open_and_perform(owner, effect, ctx),
+                Some(open) => self.perform_on(Arc::clone(open), effect, ctx),
+                None => self.open_and_perform(effect, ctx),
             }
         }
         if self.busy_mut(file).is_idle() {
@@ -654,11 +630,11 @@ impl Files {
     /// Opens the file of a slice that a connection is to send next. [`Self::poll`] has the result.
     pub(crate) fn open_to_send(
         &mut self,
-        (owner, socket): ConnectionKey,
+        socket: SocketId,
         file: FileRef,
         now: Instant,
     ) -> io::Result<()> {
-        let (queue, open) = self.prepare_open(owner, &file, false);
+        let (queue, open) = self.prepare_open(&file, false);
         self.workers.queues.check_room(queue)?;
         let job: Job = Box::new(move |shared| {
             let result = open.perform(&file, shared);
@@ -680,11 +656,11 @@ impl Files {
     /// Reads the start of that slice. [`Self::poll`] has the result.
     pub(crate) fn prefetch(
         &mut self,
-        (owner, socket): ConnectionKey,
+        socket: SocketId,
         Prefetch { file, position, length, missed_until, advice }: Prefetch,
         now: Instant,
     ) -> io::Result<()> {
-        let queue = DiskQueue { owner, disk: file.disk(), kind: QueueKind::Reads };
+        let queue = DiskQueue { disk: file.disk(), kind: QueueKind::Reads };
         self.workers.queues.check_room(queue)?;
         let advise = advice.map(|advice| advise(Arc::clone(&file), advice));
         let mut buffer = BytesMut::with_capacity(length);
@@ -713,8 +689,8 @@ impl Files {
         handle_to_send(file, now).ok().flatten()
     }
 
-    fn prepare_open(&self, owner: MachineId, file: &FileRef, create: bool) -> (DiskQueue, Open) {
-        let queue = self.workers.queues.queue_of(owner, &file.path(), QueueKind::Paths);
+    fn prepare_open(&self, file: &FileRef, create: bool) -> (DiskQueue, Open) {
+        let queue = self.workers.queues.queue_of(&file.path(), QueueKind::Paths);
         (queue, Open { create, disk: queue.disk, close_queue: self.workers.close_queue(queue) })
     }
 }
@@ -758,16 +734,11 @@ fn whole_pages(position: u64, length: u32) -> Option<u32> {
 }
 
 /// Completes an effect with the error from opening its file.
-fn fail<M>(
-    owner: MachineId,
-    effect: &FileEffect<Token>,
-    error: &io::Error,
-    ctx: &mut Context<'_, M>,
-) {
+fn fail<M>(effect: &FileEffect<Token>, error: &io::Error, ctx: &mut Context<'_, M>) {
     let (token, file, action) = match effect {
         FileEffect::Read { token, file, .. } => {
             let result = Err(io_error(READ, file.path().display(), error));
-            return ctx.complete(owner, *token, FileOutcome::Read(result));
+            return ctx.complete(*token, FileOutcome::Read(result));
         }
         FileEffect::Write { token, file, .. } => (token, file, WRITE),
         FileEffect::Sync { token, file } => (token, file, SYNC),
@@ -777,7 +748,7 @@ fn fail<M>(
         // Advice has no outcome.
         _ => return,
     };
-    ctx.done(owner, *token, Err(io_error(action, file.path().display(), error)));
+    ctx.done(*token, Err(io_error(action, file.path().display(), error)));
 }
 
 #[inline]

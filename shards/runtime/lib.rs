@@ -1,6 +1,6 @@
 //! The production driver: a thread-per-core event loop that performs the state machines' I/O.
 //!
-//! [`run`] starts a thread and a ring for each core of a [`NodeSpec`], builds its machines there,
+//! [`run`] starts a thread and a ring for each core of a [`NodeSpec`], builds its machine there,
 //! and runs until all have stopped. Reads, appends and sends that hit the page cache are inline.
 //! Operations that may wait for a disk run on the node's disk threads.
 //!

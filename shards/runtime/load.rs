@@ -30,11 +30,11 @@ pub(crate) struct LoadMeter {
     /// See [`io_api::IoSample::turn_delay`].
     delay: Duration,
     recorder: Recorder,
-    shards: Vec<ShardId>,
+    shard: ShardId,
 }
 
 impl LoadMeter {
-    pub(crate) fn new(recorder: Recorder, shards: Vec<ShardId>) -> Self {
+    pub(crate) fn new(recorder: Recorder, shard: ShardId) -> Self {
         Self {
             turn_started: None,
             due: Instant::FAR_FUTURE,
@@ -45,7 +45,7 @@ impl LoadMeter {
             peak: Peak::default(),
             delay: Duration::ZERO,
             recorder,
-            shards,
+            shard,
         }
     }
 
@@ -103,8 +103,7 @@ impl LoadMeter {
         if self.examined_nanos_min == 0
             && let used @ TRACED_NANOS_MIN.. = self.take_cpu_nanos(nanos)
         {
-            let shards = Vec::from_iter(self.shards.iter().map(|shard| shard.0));
-            tracing::trace!(?shards, cpu_micros = used / 1_000, "long turn");
+            tracing::trace!(shard = self.shard.0, cpu_micros = used / 1_000, "long turn");
         }
         if nanos < SHORT_NANOS_MIN {
             return;
@@ -130,9 +129,7 @@ impl LoadMeter {
         } else if !self.peak.raise(now, time) {
             return;
         }
-        for shard in &self.shards {
-            self.recorder.add(Entry::new(now, time, Event::Stall { shard: shard.0, kind }));
-        }
+        self.recorder.add(Entry::new(now, time, Event::Stall { shard: self.shard.0, kind }));
     }
 }
 
@@ -147,7 +144,7 @@ mod tests {
     }
 
     fn meter() -> (LoadMeter, Counters) {
-        (LoadMeter::new(Recorder::default(), vec![ShardId(3)]), Counters::default())
+        (LoadMeter::new(Recorder::default(), ShardId(3)), Counters::default())
     }
 
     #[test]

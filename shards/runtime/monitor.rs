@@ -19,8 +19,6 @@ pub struct Monitor(Arc<OnceLock<Attached>>);
 
 struct Attached {
     shared: Arc<Shared>,
-    /// The machines of each thread.
-    threads: Vec<Vec<ShardId>>,
     /// By shard id.
     slots: Vec<Slot>,
 }
@@ -41,8 +39,8 @@ pub struct ShardStatus {
 pub struct ThreadStatus {
     /// Its name. Threads that are pinned to the same CPU have the same name.
     pub name: String,
-    /// Its machines.
-    pub shards: Vec<ShardId>,
+    /// Its machine.
+    pub shard: ShardId,
     /// Its counters.
     pub counters: CountersSnapshot,
 }
@@ -63,13 +61,13 @@ impl Monitor {
     /// Every thread. Empty until the node has started.
     pub fn threads(&self) -> Vec<ThreadStatus> {
         let Some(node) = self.0.get() else { return Vec::new() };
-        let threads = node.shared.all_counters().into_iter().zip(node.threads.iter().cloned());
-        threads.map(|((name, counters), shards)| ThreadStatus { name, shards, counters }).collect()
+        let threads = node.shared.all_counters().into_iter().zip((0..).map(ShardId));
+        threads.map(|((name, counters), shard)| ThreadStatus { name, shard, counters }).collect()
     }
 
-    pub(crate) fn attach(&self, shared: Arc<Shared>, threads: Vec<Vec<ShardId>>) {
-        let slots = threads.iter().flatten().map(|_| Slot::default()).collect();
-        let attached = self.0.set(Attached { shared, threads, slots });
+    pub(crate) fn attach(&self, shared: Arc<Shared>, shards: usize) {
+        let slots = (0..shards).map(|_| Slot::default()).collect();
+        let attached = self.0.set(Attached { shared, slots });
         assert!(attached.is_ok(), "a monitor observes one node");
     }
 

@@ -16,7 +16,7 @@ use uring::{ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socke
 use uring::{SocketBuffers, io_error};
 
 use crate::connection::{Connection, SendState, Stage};
-use crate::context::{ConnectionKey, Context, MachineId, UserData};
+use crate::context::{Context, UserData};
 use crate::counters::Counters;
 use crate::files::{Files, SliceEvent};
 use crate::links::{HandedOver, Moved};
@@ -36,7 +36,6 @@ const TURN_FILE_SENDERS_MAX: usize = 2;
 
 struct Listening {
     number: u32,
-    owner: MachineId,
     token: Token,
     listener: Arc<Listener>,
     tls: Option<Arc<str>>,
@@ -47,11 +46,10 @@ struct Listening {
     is_pause_logged: bool,
 }
 
-/// Performs the socket effects of one core's machines.
+/// Performs the socket effects of one shard.
 pub(crate) struct Network {
     settings: Settings,
-    /// Indexed by machine.
-    connections: Vec<Slab<Connection>>,
+    connections: Slab<Connection>,
     listening: Vec<Listening>,
     next_listener_number: u32,
     /// The earliest time at which a paused listener resumes.
@@ -61,10 +59,10 @@ pub(crate) struct Network {
     resolver: Resolver,
     tls: TlsOffload,
     chunks: ChunkPool,
-    to_receive: VecDeque<ConnectionKey>,
-    to_send: VecDeque<ConnectionKey>,
+    to_receive: VecDeque<SocketId>,
+    to_send: VecDeque<SocketId>,
     /// Connections that wait for a share of a turn's budget of file bytes.
-    to_send_files: VecDeque<ConnectionKey>,
+    to_send_files: VecDeque<SocketId>,
     pub(crate) cold_reads: ColdReadPacer,
     scratch: Scratch,
     counters: Arc<Counters>,
@@ -72,18 +70,12 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(crate) fn new(
-        settings: &Settings,
-        machines: usize,
-        shared: Arc<Shared>,
-        thread: usize,
-    ) -> Self {
+    pub(crate) fn new(settings: &Settings, shared: Arc<Shared>, thread: usize) -> Self {
         // Helper threads wake the core through it.
         let eventfd = Arc::clone(shared.eventfd(thread));
-        let limit = settings.connections_max;
         Self {
             settings: settings.clone(),
-            connections: (0..machines).map(|_| Slab::new(limit)).collect(),
+            connections: Slab::new(settings.connections_max),
             listening: Vec::new(),
             next_listener_number: 0,
             accept_at: Instant::FAR_FUTURE,
@@ -117,17 +109,17 @@ impl Network {
     /// Performs a socket effect, except for those that the event loop handles itself.
     pub(crate) fn perform<M>(
         &mut self,
-        (owner, shard): (MachineId, ShardId),
+        shard: ShardId,
         effect: SocketEffect,
         ctx: &mut Context<'_, M>,
     ) {
         match effect {
             SocketEffect::Listen { token, address, backlog, tls } => {
-                let result = self.listen((owner, shard), token, address, backlog, tls, ctx);
-                ctx.events.push((owner, Event::Listening { token, result }));
+                let result = self.listen(shard, token, address, backlog, tls, ctx);
+                ctx.events.push(Event::Listening { token, result });
             }
             SocketEffect::StopListening { token } => {
-                self.stop_listening(ctx.ring, |other| other.owner == owner && other.token == token);
+                self.stop_listening(ctx.ring, |other| other.token == token);
             }
             SocketEffect::HandOver { .. }
             | SocketEffect::Move { .. }
@@ -137,41 +129,39 @@ impl Network {
             SocketEffect::Connect { token, to, tls } => {
                 let transport = Transport::new(tls, Some(Arc::clone(&to.host)));
                 match to.host.parse().map(|ip| SocketAddr::new(ip, to.port)) {
-                    Ok(address) => self.connect(owner, token, vec![address], transport, ctx),
-                    Err(_) => self.connect_resolver.start(Lookup { owner, token, to, transport }),
+                    Ok(address) => self.connect(token, vec![address], transport, ctx),
+                    Err(_) => self.connect_resolver.start(Lookup { token, to, transport }),
                 }
             }
-            SocketEffect::ConfigureTls { token, update } => {
-                self.tls.submit_update(owner, token, update)
-            }
+            SocketEffect::ConfigureTls { token, update } => self.tls.submit_update(token, update),
             SocketEffect::Resolve { token, name } => {
-                self.resolver.start(Lookup { owner, token, to: name, transport: Transport::Plain });
+                self.resolver.start(Lookup { token, to: name, transport: Transport::Plain });
             }
 
-            SocketEffect::Close { socket, flush } => self.close(owner, socket, flush, ctx),
+            SocketEffect::Close { socket, flush } => self.close(socket, flush, ctx),
             SocketEffect::DisconnectShard { shard } => self.shared.inbound.disconnect(shard),
             SocketEffect::PauseRead { socket } => {
-                if let Some(connection) = self.connection(owner, socket) {
+                if let Some(connection) = self.connection(socket) {
                     connection.paused = true;
                 }
             }
             SocketEffect::ResumeRead { socket } => {
-                if let Some(connection) = self.connection(owner, socket) {
+                if let Some(connection) = self.connection(socket) {
                     connection.paused = false;
-                    self.schedule_receive(owner, socket);
+                    self.schedule_receive(socket);
                 }
             }
         }
     }
 
     #[inline]
-    fn connection(&mut self, owner: MachineId, socket: SocketId) -> Option<&mut Connection> {
-        self.connections[usize::from(owner)].get_mut(socket.0)
+    fn connection(&mut self, socket: SocketId) -> Option<&mut Connection> {
+        self.connections.get_mut(socket.0)
     }
 
     fn listen<M>(
         &mut self,
-        (owner, shard): (MachineId, ShardId),
+        shard: ShardId,
         token: Token,
         address: SocketAddr,
         backlog: i32,
@@ -190,7 +180,6 @@ impl Network {
         let accept = Some(ctx.ring.start(operation, UserData::Accept(number)));
         self.listening.push(Listening {
             number,
-            owner,
             token,
             listener,
             tls,
@@ -222,7 +211,7 @@ impl Network {
         let Some(listening) = self.listening.iter_mut().find(|other| other.number == number) else {
             return; // The listener was closed, so drop the connection.
         };
-        let (owner, token) = (listening.owner, listening.token);
+        let token = listening.token;
         let transport = Transport::new(listening.tls.clone(), None);
         if !completion.more {
             listening.accept = None;
@@ -240,29 +229,28 @@ impl Network {
         }
         self.accept_at = listening.paused_until.map_or(self.accept_at, |at| at.min(self.accept_at));
         if let Some(descriptor) = completion.accepted
-            && let Some((socket, peer)) = self.register_accepted(owner, descriptor, transport)
+            && let Some((socket, peer)) = self.register_accepted(descriptor, transport)
         {
-            ctx.events.push((owner, Event::Accepted { token, socket, peer }));
+            ctx.events.push(Event::Accepted { token, socket, peer });
         }
     }
 
     /// Registers an accepted descriptor. `None` if the peer has disconnected or the table is full.
     fn register_accepted(
         &mut self,
-        owner: MachineId,
         descriptor: OwnedFd,
         transport: Transport,
     ) -> Option<(SocketId, SocketAddr)> {
         let socket = Socket::accepted(descriptor).ok()?;
         let peer = socket.peer().ok()?;
         let connection = Connection::new(Arc::new(socket), peer, Stage::Accepted, transport);
-        let socket = self.insert(owner, connection)?;
+        let socket = self.insert(connection)?;
         self.counters.accepted.add(1);
         Some((socket, peer))
     }
 
-    fn insert(&mut self, owner: MachineId, connection: Connection) -> Option<SocketId> {
-        match self.connections[usize::from(owner)].insert(connection) {
+    fn insert(&mut self, connection: Connection) -> Option<SocketId> {
+        match self.connections.insert(connection) {
             Ok(token) => {
                 self.shared.open_files.add_socket();
                 Some(SocketId(token))
@@ -303,8 +291,8 @@ impl Network {
     }
 
     /// Removes an accepted connection, to hand it over.
-    pub(crate) fn release(&mut self, owner: MachineId, socket: SocketId) -> Option<Connection> {
-        let connections = &mut self.connections[usize::from(owner)];
+    pub(crate) fn release(&mut self, socket: SocketId) -> Option<Connection> {
+        let connections = &mut self.connections;
         let accepted = connections.get(socket.0)?.stage == Stage::Accepted;
         assert!(accepted, "{socket:?} is handed over a second time");
         self.shared.open_files.remove_socket();
@@ -313,31 +301,30 @@ impl Network {
 
     /// Registers a connection that was handed over, and starts reading it.
     pub(crate) fn receive_hand_over<M>(&mut self, accepted: HandedOver, ctx: &mut Context<'_, M>) {
-        let HandedOver { owner, socket, listener, peer, transport } = accepted;
+        let HandedOver { socket, listener, peer, transport } = accepted;
         let is_handshaking = transport.is_handshaking();
         let connection = Connection::new(socket, peer, Stage::Open, transport);
-        if let Some(socket) = self.insert(owner, connection) {
-            ctx.events.push((owner, Event::Opened { socket, listener, peer, is_handshaking }));
+        if let Some(socket) = self.insert(connection) {
+            ctx.events.push(Event::Opened { socket, listener, peer, is_handshaking });
             if is_handshaking {
-                self.restart_handshake_deadline(ctx.now, owner, socket);
+                self.restart_handshake_deadline(ctx.now, socket);
             }
-            self.arm_read_poll(owner, socket, ctx.ring);
+            self.arm_read_poll(socket, ctx.ring);
         } else {
             // The node has counted the connection against its limits.
             let socket = SocketId(Token::NONE);
-            ctx.events.push((owner, Event::Opened { socket, listener, peer, is_handshaking }));
-            ctx.events.push((owner, Event::Closed { socket, reason: CloseReason::Requested }));
+            ctx.events.push(Event::Opened { socket, listener, peer, is_handshaking });
+            ctx.events.push(Event::Closed { socket, reason: CloseReason::Requested });
         }
     }
 
     /// Takes a connection out of this core and its ring.
     pub(crate) fn detach(
         &mut self,
-        owner: MachineId,
         socket: SocketId,
         ring: &mut Ring<UserData>,
     ) -> Option<Connection> {
-        let mut connection = self.connections[usize::from(owner)].remove(socket.0)?;
+        let mut connection = self.connections.remove(socket.0)?;
         self.shared.open_files.remove_socket();
         if let Some(read_poll) = connection.read_poll.take() {
             ring.cancel(read_poll);
@@ -356,21 +343,21 @@ impl Network {
 
     /// Takes a connection that another shard has detached.
     pub(crate) fn attach<M>(&mut self, moved: Moved, ctx: &mut Context<'_, M>) {
-        let Moved { owner, connection, state } = moved;
-        let socket = connection.and_then(|connection| self.insert(owner, connection));
-        ctx.events.push((owner, Event::Moved { socket, state }));
+        let Moved { connection, state } = moved;
+        let socket = connection.and_then(|connection| self.insert(connection));
+        ctx.events.push(Event::Moved { socket, state });
         if let Some(socket) = socket {
-            self.arm_read_poll(owner, socket, ctx.ring);
-            self.schedule_receive(owner, socket);
-            self.schedule_send(owner, socket);
+            self.arm_read_poll(socket, ctx.ring);
+            self.schedule_receive(socket);
+            self.schedule_send(socket);
         }
     }
 
     #[inline(never)]
-    fn arm_read_poll(&mut self, owner: MachineId, socket: SocketId, ring: &mut Ring<UserData>) {
-        if let Some(connection) = self.connection(owner, socket) {
+    fn arm_read_poll(&mut self, socket: SocketId, ring: &mut Ring<UserData>) {
+        if let Some(connection) = self.connection(socket) {
             let operation = Operation::PollReadable(Arc::clone(&connection.socket));
-            connection.read_poll = Some(ring.start(operation, UserData::Readable(owner, socket)));
+            connection.read_poll = Some(ring.start(operation, UserData::Readable(socket)));
         }
     }
 
@@ -378,16 +365,14 @@ impl Network {
     fn poll_resolvers<M>(&mut self, ctx: &mut Context<'_, M>) {
         while let Some((lookup, resolved)) = self.resolver.next() {
             let result = resolved.map_err(|error| io_error("resolve", &lookup.to.host, &error));
-            ctx.events.push((lookup.owner, Event::Resolved { token: lookup.token, result }));
+            ctx.events.push(Event::Resolved { token: lookup.token, result });
         }
-        while let Some((Lookup { owner, token, to, transport }, resolved)) =
-            self.connect_resolver.next()
-        {
+        while let Some((Lookup { token, to, transport }, resolved)) = self.connect_resolver.next() {
             match resolved {
-                Ok(addresses) => self.connect(owner, token, addresses, transport, ctx),
+                Ok(addresses) => self.connect(token, addresses, transport, ctx),
                 Err(error) => {
                     let result = Err(io_error("resolve", to, &error));
-                    ctx.events.push((owner, Event::Connected { token, result }));
+                    ctx.events.push(Event::Connected { token, result });
                 }
             }
         }
@@ -396,7 +381,6 @@ impl Network {
     /// Connects to the first of `addresses`, which is not empty. After a failure, tries the next.
     fn connect<M>(
         &mut self,
-        owner: MachineId,
         token: Token,
         mut addresses: Vec<SocketAddr>,
         transport: Transport,
@@ -413,7 +397,7 @@ impl Network {
             .map_err(|error| io_error("connect to", address, &error));
         let inserted = connecting.and_then(|connection| {
             let socket = Arc::clone(&connection.socket);
-            let id = self.insert(owner, connection).ok_or_else(|| IoError {
+            let id = self.insert(connection).ok_or_else(|| IoError {
                 kind: IoErrorKind::TooManyFiles,
                 action: "connect to",
                 subject: address.to_string(),
@@ -424,17 +408,15 @@ impl Network {
         match inserted {
             Ok((id, socket)) => {
                 let operation = Operation::AwaitWritable(socket);
-                let wait = ctx.ring.start(operation, UserData::Writable(owner, id));
-                if let Some(connection) = self.connection(owner, id) {
+                let wait = ctx.ring.start(operation, UserData::Writable(id));
+                if let Some(connection) = self.connection(id) {
                     connection.transport = transport;
                     connection.sending = SendState::Blocked(wait);
                 }
             }
-            Err(_) if !addresses.is_empty() => {
-                self.connect(owner, token, addresses, transport, ctx)
-            }
+            Err(_) if !addresses.is_empty() => self.connect(token, addresses, transport, ctx),
             Err(error) => {
-                ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
+                ctx.events.push(Event::Connected { token, result: Err(error) });
             }
         }
     }
@@ -443,14 +425,12 @@ impl Network {
     #[inline(always)]
     pub(crate) fn queue(
         &mut self,
-        owner: MachineId,
         socket: SocketId,
         mut parts: Vec<Part>,
         files: &Files,
         now: Instant,
     ) -> Vec<Part> {
-        let Some(connection) = self.connection(owner, socket).filter(|it| it.stage == Stage::Open)
-        else {
+        let Some(connection) = self.connection(socket).filter(|it| it.stage == Stage::Open) else {
             return parts;
         };
         for part in parts.drain(..) {
@@ -466,18 +446,12 @@ impl Network {
                 }
             }
         }
-        self.schedule_send(owner, socket);
+        self.schedule_send(socket);
         parts
     }
 
-    fn close<M>(
-        &mut self,
-        owner: MachineId,
-        socket: SocketId,
-        flush: bool,
-        ctx: &mut Context<'_, M>,
-    ) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+    fn close<M>(&mut self, socket: SocketId, flush: bool, ctx: &mut Context<'_, M>) {
+        let Some(connection) = self.connection(socket) else { return };
         if flush && connection.stage == Stage::Open && !connection.is_drained() {
             connection.stage = Stage::Flushing;
             return;
@@ -485,19 +459,13 @@ impl Network {
         if flush && connection.stage == Stage::Flushing {
             return;
         }
-        self.close_now(owner, socket, CloseReason::Requested, ctx);
+        self.close_now(socket, CloseReason::Requested, ctx);
     }
 
     /// Closes a connection now, and notifies its machine if it was established.
     #[inline(never)]
-    fn close_now<M>(
-        &mut self,
-        owner: MachineId,
-        socket: SocketId,
-        reason: CloseReason,
-        ctx: &mut Context<'_, M>,
-    ) {
-        let Some(mut connection) = self.detach(owner, socket, ctx.ring) else { return };
+    fn close_now<M>(&mut self, socket: SocketId, reason: CloseReason, ctx: &mut Context<'_, M>) {
+        let Some(mut connection) = self.detach(socket, ctx.ring) else { return };
         if let Transport::Tls(_, stream) = &mut connection.transport
             && !matches!(reason, CloseReason::Failed(_))
         {
@@ -507,11 +475,11 @@ impl Network {
         match connection.stage {
             Stage::Open | Stage::Flushing => {
                 self.counters.closed.add(1);
-                ctx.events.push((owner, Event::Closed { socket, reason }));
+                ctx.events.push(Event::Closed { socket, reason });
             }
             Stage::Handshaking(token) => {
                 if let CloseReason::Failed(error) = reason {
-                    ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
+                    ctx.events.push(Event::Connected { token, result: Err(error) });
                 }
             }
             Stage::Accepted | Stage::Connecting(_) => {}
@@ -521,13 +489,12 @@ impl Network {
     #[inline(never)]
     fn fail<M>(
         &mut self,
-        owner: MachineId,
         socket: SocketId,
         action: &'static str,
         error: &io::Error,
         ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connections[usize::from(owner)].get(socket.0) else { return };
+        let Some(connection) = self.connections.get(socket.0) else { return };
         if let Some(listener) = connection.transport.tls_listener()
             && (connection.transport.is_handshaking() || error.kind() == io::ErrorKind::InvalidData)
         {
@@ -537,17 +504,17 @@ impl Network {
         if failure.kind == IoErrorKind::NotFound {
             failure.kind = IoErrorKind::Other;
         }
-        self.close_now(owner, socket, CloseReason::Failed(failure), ctx);
+        self.close_now(socket, CloseReason::Failed(failure), ctx);
     }
 
     /// Handles a completion of a connection's input poll.
     pub(crate) fn on_readable<M>(
         &mut self,
-        (owner, socket): ConnectionKey,
+        socket: SocketId,
         completion: &Completion<UserData>,
         ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+        let Some(connection) = self.connection(socket) else { return };
         if !completion.more {
             connection.read_poll = None;
         }
@@ -562,28 +529,28 @@ impl Network {
                         Ok(()) => io::ErrorKind::ConnectionReset.into(),
                         Err(error) => error,
                     };
-                    return self.fail(owner, socket, "read from", &error, ctx);
+                    return self.fail(socket, "read from", &error, ctx);
                 }
-                self.schedule_receive(owner, socket);
+                self.schedule_receive(socket);
             }
             // glommio reports a reset as an error. It may be the peer's reaction to a TLS alert,
             // whose cause the worker is about to return.
             Err(_) if matches!(connection.transport, Transport::Handshaking(_, None)) => {
                 (connection.readable, connection.is_peer_closed) = (true, true);
             }
-            Err(error) => return self.fail(owner, socket, "watch", error, ctx),
+            Err(error) => return self.fail(socket, "watch", error, ctx),
         }
         if !completion.more {
-            self.arm_read_poll(owner, socket, ctx.ring);
+            self.arm_read_poll(socket, ctx.ring);
         }
     }
 
     #[inline]
-    fn schedule_receive(&mut self, owner: MachineId, socket: SocketId) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+    fn schedule_receive(&mut self, socket: SocketId) {
+        let Some(connection) = self.connection(socket) else { return };
         if connection.wants_to_receive() && !connection.is_receive_scheduled {
             connection.is_receive_scheduled = true;
-            self.to_receive.push_back((owner, socket));
+            self.to_receive.push_back(socket);
         }
     }
 
@@ -598,15 +565,15 @@ impl Network {
     pub(crate) fn receive<M>(
         &mut self,
         ctx: &mut Context<'_, M>,
-        window: impl FnOnce(MachineId, SocketId) -> usize,
-    ) -> Option<(MachineId, Event<M>)> {
-        let (owner, socket) = self.to_receive.pop_front()?;
-        let connection = self.connections[usize::from(owner)].get_mut(socket.0)?;
+        window: impl FnOnce(SocketId) -> usize,
+    ) -> Option<Event<M>> {
+        let socket = self.to_receive.pop_front()?;
+        let connection = self.connections.get_mut(socket.0)?;
         connection.is_receive_scheduled = false;
         if !connection.wants_to_receive() {
             return None;
         }
-        let window = window(owner, socket).max(1);
+        let window = window(socket).max(1);
         let chunk = self.chunks.buffer();
         if chunk.is_none() {
             self.counters.receive_budget_reached.add(1);
@@ -620,7 +587,7 @@ impl Network {
                 stream.receive(&connection.socket, window, chunk, &mut self.scratch)
             }
             Transport::Handshaking(..) => {
-                self.continue_handshake(owner, socket);
+                self.continue_handshake(socket);
                 return None;
             }
         };
@@ -632,27 +599,27 @@ impl Network {
                 self.counters.received_bytes.add(wire_bytes as u64);
                 let has_more = connection.readable;
                 if is_last {
-                    self.close_now(owner, socket, CloseReason::PeerClosed, ctx);
+                    self.close_now(socket, CloseReason::PeerClosed, ctx);
                 } else if !connection.transport.is_drained() {
-                    self.schedule_send(owner, socket);
+                    self.schedule_send(socket);
                 }
                 if has_more {
-                    self.schedule_receive(owner, socket);
+                    self.schedule_receive(socket);
                 }
-                return (!bytes.is_empty()).then(|| (owner, Event::Received { socket, bytes }));
+                return (!bytes.is_empty()).then(|| Event::Received { socket, bytes });
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
-            Err(error) => self.fail(owner, socket, "read from", &error, ctx),
+            Err(error) => self.fail(socket, "read from", &error, ctx),
         }
         None
     }
 
     #[inline]
-    fn schedule_send(&mut self, owner: MachineId, socket: SocketId) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+    fn schedule_send(&mut self, socket: SocketId) {
+        let Some(connection) = self.connection(socket) else { return };
         if connection.sending == SendState::Ready && !connection.is_send_scheduled {
             connection.is_send_scheduled = true;
-            self.to_send.push_back((owner, socket));
+            self.to_send.push_back(socket);
         }
     }
 
@@ -660,40 +627,40 @@ impl Network {
     #[inline(never)]
     pub(crate) fn on_writable<M>(
         &mut self,
-        (owner, socket): ConnectionKey,
+        socket: SocketId,
         completion: Completion<UserData>,
         ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+        let Some(connection) = self.connection(socket) else { return };
         connection.sending = SendState::Ready;
         let Stage::Connecting(token) = connection.stage else {
             if let Err(error) = &completion.result {
-                return self.fail(owner, socket, "write to", error, ctx);
+                return self.fail(socket, "write to", error, ctx);
             }
-            self.continue_handshake(owner, socket);
-            return self.schedule_send(owner, socket);
+            self.continue_handshake(socket);
+            return self.schedule_send(socket);
         };
         match completion.result.and_then(|_| connection.socket.connect_result()) {
             Ok(()) if connection.transport.is_handshaking() => {
                 connection.stage = Stage::Handshaking(token);
-                self.restart_handshake_deadline(ctx.now, owner, socket);
-                self.continue_handshake(owner, socket);
-                self.arm_read_poll(owner, socket, ctx.ring);
+                self.restart_handshake_deadline(ctx.now, socket);
+                self.continue_handshake(socket);
+                self.arm_read_poll(socket, ctx.ring);
             }
             Ok(()) => {
                 connection.stage = Stage::Open;
-                ctx.events.push((owner, Event::Connected { token, result: Ok(socket) }));
-                self.arm_read_poll(owner, socket, ctx.ring);
+                ctx.events.push(Event::Connected { token, result: Ok(socket) });
+                self.arm_read_poll(socket, ctx.ring);
             }
             Err(error) => {
                 let error = io_error("connect to", connection.peer, &error);
                 let fallbacks = std::mem::take(&mut connection.fallbacks);
                 let transport = std::mem::take(&mut connection.transport);
-                self.close_now(owner, socket, CloseReason::Requested, ctx);
+                self.close_now(socket, CloseReason::Requested, ctx);
                 if fallbacks.is_empty() {
-                    ctx.events.push((owner, Event::Connected { token, result: Err(error) }));
+                    ctx.events.push(Event::Connected { token, result: Err(error) });
                 } else {
-                    self.connect(owner, token, fallbacks, transport, ctx);
+                    self.connect(token, fallbacks, transport, ctx);
                 }
             }
         }
@@ -703,11 +670,11 @@ impl Network {
     #[inline(never)]
     pub(crate) fn on_slice_event<M>(
         &mut self,
-        (owner, socket): ConnectionKey,
+        socket: SocketId,
         event: SliceEvent,
         ctx: &mut Context<'_, M>,
     ) {
-        let Some(connection) = self.connection(owner, socket) else { return };
+        let Some(connection) = self.connection(socket) else { return };
         connection.sending = SendState::Ready;
         let (action, result) = match event {
             SliceEvent::Opened(result) => ("write to", result),
@@ -718,8 +685,8 @@ impl Network {
             }
         };
         match result {
-            Ok(()) => self.schedule_send(owner, socket),
-            Err(error) => self.fail(owner, socket, action, &error, ctx),
+            Ok(()) => self.schedule_send(socket),
+            Err(error) => self.fail(socket, action, &error, ctx),
         }
     }
 
@@ -730,18 +697,18 @@ impl Network {
             return;
         }
         self.cold_reads.on_turn(now);
-        while let Some((owner, socket)) = self.cold_reads.next_resumed(now) {
-            if let Some(connection) = self.connection(owner, socket) {
+        while let Some(socket) = self.cold_reads.next_resumed(now) {
+            if let Some(connection) = self.connection(socket) {
                 connection.sending = SendState::Ready;
-                self.schedule_send(owner, socket);
+                self.schedule_send(socket);
             }
         }
     }
 
     /// Sends in-memory data first, and then file slices within the turn's budget.
     pub(crate) fn send<M>(&mut self, files: &mut Files, ctx: &mut Context<'_, M>) {
-        while let Some((owner, socket)) = self.to_send.pop_front() {
-            self.send_on(owner, socket, 0, files, ctx);
+        while let Some(socket) = self.to_send.pop_front() {
+            self.send_on(socket, 0, files, ctx);
         }
         if !self.to_send_files.is_empty() {
             self.send_files(files, ctx);
@@ -757,21 +724,20 @@ impl Network {
             if left == 0 {
                 break;
             }
-            let Some((owner, socket)) = self.to_send_files.pop_front() else { break };
-            left -= self.send_on(owner, socket, share.min(left), files, ctx);
+            let Some(socket) = self.to_send_files.pop_front() else { break };
+            left -= self.send_on(socket, share.min(left), files, ctx);
         }
     }
 
     /// Sends on one connection, and returns how much of the `file_bytes` budget it used.
     fn send_on<M>(
         &mut self,
-        owner: MachineId,
         socket: SocketId,
         file_bytes: usize,
         files: &mut Files,
         ctx: &mut Context<'_, M>,
     ) -> usize {
-        let Some(connection) = self.connections[usize::from(owner)].get_mut(socket.0) else {
+        let Some(connection) = self.connections.get_mut(socket.0) else {
             return 0;
         };
         connection.is_send_scheduled = false;
@@ -784,38 +750,35 @@ impl Network {
         let used = file_bytes - budget.file_bytes;
         connection.cold.on_sent(used);
         if budget.sent_bytes > 0 {
-            ctx.events.push((owner, Event::Sent { socket, bytes: budget.sent_bytes }));
+            ctx.events.push(Event::Sent { socket, bytes: budget.sent_bytes });
         }
         match result.inspect_err(|error| connection.queue.on_error(error)) {
             Ok(SendStatus::Empty) => {
                 if connection.stage == Stage::Flushing {
-                    self.close_now(owner, socket, CloseReason::Requested, ctx);
+                    self.close_now(socket, CloseReason::Requested, ctx);
                 }
             }
             Ok(SendStatus::Blocked) => {
                 let operation = Operation::AwaitWritable(Arc::clone(&connection.socket));
-                let wait = ctx.ring.start(operation, UserData::Writable(owner, socket));
+                let wait = ctx.ring.start(operation, UserData::Writable(socket));
                 connection.sending = SendState::Blocked(wait);
                 connection.refits_unsent_limit = true;
             }
             Ok(SendStatus::BudgetExhausted) => {
                 connection.is_send_scheduled = true;
-                self.to_send_files.push_back((owner, socket));
+                self.to_send_files.push_back(socket);
             }
             Ok(SendStatus::Unopened(file)) => {
                 connection.sending = SendState::AwaitingFile;
-                if let Err(error) = files.open_to_send((owner, socket), file, now) {
-                    self.fail(owner, socket, "open a file for", &error, ctx);
+                if let Err(error) = files.open_to_send(socket, file, now) {
+                    self.fail(socket, "open a file for", &error, ctx);
                 }
             }
             Ok(SendStatus::Cold(range))
                 if range.is_known_miss()
-                    && !self.cold_reads.admit(
-                        now,
-                        (owner, socket),
-                        &mut connection.cold,
-                        || files.reserve_read(range.disk(), now),
-                    ) =>
+                    && !self.cold_reads.admit(now, socket, &mut connection.cold, || {
+                        files.reserve_read(range.disk(), now)
+                    }) =>
             {
                 counters.cold_reads_postponed.add(1);
                 connection.sending = SendState::AwaitingFile;
@@ -824,11 +787,11 @@ impl Network {
                 counters.cold_ranges.add(range.may_be_miss().into());
                 let prefetch = connection.queue.prefetch(range);
                 connection.sending = SendState::AwaitingFile;
-                if let Err(error) = files.prefetch((owner, socket), prefetch, now) {
-                    self.fail(owner, socket, "read a file for", &error, ctx);
+                if let Err(error) = files.prefetch(socket, prefetch, now) {
+                    self.fail(socket, "read a file for", &error, ctx);
                 }
             }
-            Err(error) => self.fail(owner, socket, "write to", &error, ctx),
+            Err(error) => self.fail(socket, "write to", &error, ctx),
         }
         used
     }
@@ -843,14 +806,13 @@ impl Network {
     }
 
     /// Closes the sockets of a machine that has stopped.
-    pub(crate) fn close_all<M>(&mut self, owner: MachineId, ctx: &mut Context<'_, M>) {
-        self.stop_listening(ctx.ring, |listening| listening.owner == owner);
-        self.connect_resolver.forget(owner);
-        self.resolver.forget(owner);
-        let all: Vec<Token> =
-            self.connections[usize::from(owner)].iter().map(|(token, _)| token).collect();
+    pub(crate) fn close_all<M>(&mut self, ctx: &mut Context<'_, M>) {
+        self.stop_listening(ctx.ring, |_| true);
+        self.connect_resolver.forget();
+        self.resolver.forget();
+        let all: Vec<Token> = self.connections.iter().map(|(token, _)| token).collect();
         for token in all {
-            self.close_now(owner, SocketId(token), CloseReason::Requested, ctx);
+            self.close_now(SocketId(token), CloseReason::Requested, ctx);
         }
     }
 }

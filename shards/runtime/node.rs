@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use base::{CompactSort, Duration, SharedMemory};
-use io_api::{Machine, ShardId};
+use io_api::Machine;
 use uring::{Ring, Signals, ThreadPool, WakeReason};
 
 use crate::affinity::{Affinity, neighbours, run_on};
@@ -13,7 +13,7 @@ use crate::backend_choice::BackendChoice;
 use crate::computations::COMPUTE_THREADS_MAX;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
-use crate::current_shard::as_shard;
+use crate::current_shard::set_current_shard;
 use crate::disk_queues::QueueKind;
 use crate::files::Disks;
 use crate::links::{Links, build_links};
@@ -32,7 +32,7 @@ pub type MachineFactory<M> = Box<dyn FnOnce() -> Box<dyn Machine<Message = M>> +
 #[derive(derive_more::Debug)]
 #[debug("NodeSpec {{ settings: {settings:?}, .. }}")]
 pub struct NodeSpec<M> {
-    /// One thread per core.
+    /// One thread for each shard, in the order of their ids.
     pub threads: Vec<ThreadSpec<M>>,
     /// Limits and modes.
     pub settings: Settings,
@@ -46,8 +46,8 @@ pub struct ThreadSpec<M> {
     pub name: String,
     /// The CPU to pin the thread to, if any; see [`cores`].
     pub core: Option<usize>,
-    /// The thread's machines. Shard ids are consecutive from 0 across all threads.
-    pub machines: Vec<(ShardId, MachineFactory<M>)>,
+    /// The shard's state machine.
+    pub machine: MachineFactory<M>,
 }
 
 /// A running node.
@@ -120,28 +120,24 @@ impl Node {
             tracing::warn!("{message}");
         }
         let NodeSpec { threads, settings } = spec;
-        let shards: Vec<Vec<ShardId>> = threads
-            .iter()
-            .map(|thread| thread.machines.iter().map(|(shard, _)| *shard).collect())
-            .collect();
-        let machines = shards.iter().map(Vec::len).sum();
-        let disks = Arc::new(Disks::start(&settings, machines).map_err(unstartable("disk-io"))?);
-        let pool = Shared::start_helpers(threads.len()).map_err(unstartable("helper"))?;
+        let shards = threads.len();
+        let disks = Arc::new(Disks::start(&settings, shards).map_err(unstartable("disk-io"))?);
+        let pool = Shared::start_helpers(shards).map_err(unstartable("helper"))?;
         let limit = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX);
-        let open_files = OpenFiles::new(limit, threads.len(), disks.queue(None, QueueKind::Closes));
+        let open_files = OpenFiles::new(limit, shards, disks.queue(None, QueueKind::Closes));
         let names = threads.iter().map(|thread| thread.name.clone()).collect();
         let receive_memory = SharedMemory::new(settings.receive_bytes_max);
-        let shared = Arc::new(Shared::new(names, machines, open_files, &pool, receive_memory)?);
+        let shared = Arc::new(Shared::new(names, open_files, &pool, receive_memory)?);
         if let Some(monitor) = &settings.monitor {
-            monitor.attach(Arc::clone(&shared), shards.clone());
+            monitor.attach(Arc::clone(&shared), shards);
         }
-        let links = build_links(&shards, &settings);
+        let links = build_links(shards, &settings);
         let cpus = threads.iter().filter_map(|thread| thread.core).collect();
-        let (rings, all_spawned) = (threads.len(), Arc::default());
-        let backend = Arc::new(BackendChoice::new(settings.backend, &probe, rings));
+        let all_spawned = Arc::default();
+        let backend = Arc::new(BackendChoice::new(settings.backend, &probe, shards));
         let launch = Launch { backend, cpus, settings, shared, disks, all_spawned };
         let threads = launch.spawn_all(threads.into_iter().zip(links));
-        let is_complete = threads.len() == rings;
+        let is_complete = threads.len() == shards;
         let node = Self { shared: launch.shared, threads, disks: launch.disks, _helpers: pool };
         if is_complete {
             return Ok(node);
@@ -240,21 +236,20 @@ impl Launch {
         links: Links<M>,
     ) -> Result<(), String> {
         let (Self { settings, shared, disks, .. }, cpu) = (self, spec.core);
+        set_current_shard(links.shard());
         let body = async |ring: Ring<_>| {
             let affinity = cpu.and_then(|cpu| {
                 let warn = |error| {
                     tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
                 };
                 let neighbours = neighbours(cpu, &self.cpus, &settings.numa_nodes);
-                let polls = spec.machines.iter().any(|(shard, _)| settings.polls(*shard));
+                let polls = settings.polls(links.shard());
                 Affinity::pin(cpu, neighbours, polls).map_err(warn).ok()
             });
             let affinity = affinity.unwrap_or_else(Affinity::unpinned);
             shared.set_ring(links.thread(), ring.handle());
-            let build = |(shard, make)| (shard, as_shard(shard, make));
-            let machines = spec.machines.into_iter().map(build).collect();
             let (shared, disks) = (Arc::clone(shared), Arc::clone(disks));
-            Core::new(machines, ring, links, settings, shared, disks).run(affinity).await
+            Core::new((spec.machine)(), ring, links, settings, shared, disks).run(affinity).await
         };
         self.backend.run(cpu, body).map_err(backend_failure)
     }

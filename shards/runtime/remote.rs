@@ -9,13 +9,13 @@ use io_api::{
 use uring::EventFd;
 
 use crate::clock::Clock;
-use crate::context::{Events, MachineId};
+use crate::context::Events;
 use crate::files::Files;
 use crate::mailbox::Mailbox;
 
 pub(crate) struct Remote {
     storage: Option<Arc<dyn RemoteStorage>>,
-    completed: Mailbox<(MachineId, Box<RemoteEvent>)>,
+    completed: Mailbox<Box<RemoteEvent>>,
     in_flight: usize,
     /// By log directory.
     budgets: Vec<DiskBudget>,
@@ -28,16 +28,10 @@ impl Remote {
 
     /// Starts an operation. The eventfd is notified when it has completed.
     #[cold]
-    pub(crate) fn start(
-        &mut self,
-        owner: MachineId,
-        effect: RemoteEffect,
-        files: &Files,
-        clock: Clock,
-    ) {
+    pub(crate) fn start(&mut self, effect: RemoteEffect, files: &Files, clock: Clock) {
         let RemoteEffect { token, segment, operation } = effect;
         let deliver = self.completed.delivery();
-        let done = move |result| deliver((owner, Box::new(RemoteEvent { token, result })));
+        let done = move |result| deliver(Box::new(RemoteEvent { token, result }));
         let account = self.account(&operation, files).unwrap_or_default();
         let pace = move |bytes| account.charge(clock.mono(), bytes);
         self.in_flight += 1;
@@ -72,10 +66,10 @@ impl Remote {
 
     pub(crate) fn take_completed<M>(&mut self, events: &mut Events<M>) {
         while self.in_flight > 0
-            && let Ok((owner, event)) = self.completed.try_recv()
+            && let Ok(event) = self.completed.try_recv()
         {
             self.in_flight -= 1;
-            events.push((owner, Event::Remote(event)));
+            events.push(Event::Remote(event));
         }
     }
 }

@@ -8,7 +8,6 @@ use base::{HostPort, Locked, SortedMap};
 use io_api::Token;
 use uring::{EventFd, JobQueue};
 
-use crate::context::MachineId;
 use crate::mailbox::Mailbox;
 use crate::transport::Transport;
 
@@ -20,7 +19,6 @@ const LOOKUPS_MAX: usize = 256;
 /// A lookup for a `Connect` or `Resolve` effect.
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    pub(crate) owner: MachineId,
     pub(crate) token: Token,
     pub(crate) to: HostPort,
     pub(crate) transport: Transport,
@@ -111,8 +109,8 @@ impl Resolver {
     }
 
     /// Discards the lookups of a machine that has stopped.
-    pub(crate) fn forget(&mut self, owner: MachineId) {
-        self.pending.retain(|(_, lookup)| lookup.owner != owner);
+    pub(crate) fn forget(&mut self) {
+        self.pending.clear();
     }
 }
 
@@ -150,7 +148,7 @@ mod tests {
         let start = |port| {
             let mut resolver = Resolver::new(Arc::clone(&lookups), Arc::clone(&eventfd));
             let (to, transport) = (HostPort::new("peer", port), Transport::Plain);
-            resolver.start(Lookup { owner: 0, token: Token::NONE, to, transport });
+            resolver.start(Lookup { token: Token::NONE, to, transport });
             (port, resolver)
         };
         let resolvers: Vec<_> = (1..=63).map(start).collect();

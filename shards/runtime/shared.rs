@@ -45,10 +45,10 @@ struct SharedThread {
 }
 
 impl Shared {
-    /// Starts the first of the threads for name lookups and computations. These get at most half of
-    /// the `cores`.
-    pub(crate) fn start_helpers(cores: usize) -> std::io::Result<ThreadPool> {
-        let limits = [LOOKUP_THREADS_MAX, cores.div_ceil(2).min(COMPUTE_THREADS_MAX)];
+    /// Starts the first of the threads for name lookups and computations. These get one for every two
+    /// `shards`.
+    pub(crate) fn start_helpers(shards: usize) -> std::io::Result<ThreadPool> {
+        let limits = [LOOKUP_THREADS_MAX, (shards / 2).clamp(1, COMPUTE_THREADS_MAX)];
         let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot start a helper thread");
         ThreadPool::start("helper", &limits, warn)
     }
@@ -56,12 +56,12 @@ impl Shared {
     /// `names` has one entry per thread. Fails if the eventfds cannot be created.
     pub(crate) fn new(
         names: Vec<String>,
-        machines: usize,
         open_files: OpenFiles,
         helpers: &ThreadPool,
         receive_memory: SharedMemory,
     ) -> Result<Self, String> {
         let eventfd = || EventFd::new().map_err(backend_failure);
+        let running = AtomicUsize::new(names.len());
         let threads = names
             .into_iter()
             .map(|name| {
@@ -77,7 +77,7 @@ impl Shared {
         Ok(Self {
             threads,
             stopping: AtomicBool::new(false),
-            running: AtomicUsize::new(machines),
+            running,
             failure: OnceLock::new(),
             termination: eventfd()?,
             clock: Clock::start(),

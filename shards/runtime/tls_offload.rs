@@ -10,7 +10,6 @@ use io_api::{Instant, SocketId, TlsUpdate, Token};
 use tls::Registry;
 use uring::{EventFd, Socket};
 
-use crate::context::{ConnectionKey, MachineId};
 use crate::handshake::{Handshake, Step};
 use crate::mailbox::Mailbox;
 use crate::scratch::Scratch;
@@ -32,10 +31,10 @@ pub(crate) enum Outcome {
 
 pub(crate) struct TlsOffload {
     workers: Option<TlsWorkers>,
-    outcomes: Mailbox<(MachineId, Outcome)>,
+    outcomes: Mailbox<Outcome>,
     outstanding: usize,
     timeout: Duration,
-    deadlines: VecDeque<(Instant, MachineId, SocketId)>,
+    deadlines: VecDeque<(Instant, SocketId)>,
     failures: LogRateLimiter<Arc<str>>,
 }
 
@@ -54,7 +53,7 @@ impl TlsOffload {
     #[allow(clippy::disallowed_methods, reason = "the workers have no other clock")]
     pub(crate) fn submit_step(
         &mut self,
-        (owner, id): ConnectionKey,
+        id: SocketId,
         socket: &Arc<Socket>,
         listener: Arc<str>,
         handshake: Box<Handshake>,
@@ -64,7 +63,7 @@ impl TlsOffload {
         // A connection that closes meanwhile frees its descriptor and costs no signature.
         let socket = Arc::downgrade(socket);
         let queued_at = class.is_new_inbound.then(std::time::Instant::now);
-        let job = self.job(owner, move |registry| {
+        let job = self.job(move |registry| {
             let has_waited = queued_at.is_some_and(|at| at.elapsed() >= LONG_WAIT);
             let socket = socket.upgrade().filter(|it| !(has_waited && it.is_peer_closed()));
             let step = match (registry, socket) {
@@ -83,8 +82,8 @@ impl TlsOffload {
         }
     }
 
-    pub(crate) fn submit_update(&mut self, owner: MachineId, token: Token, update: Box<TlsUpdate>) {
-        let job = self.job(owner, move |registry| {
+    pub(crate) fn submit_update(&mut self, token: Token, update: Box<TlsUpdate>) {
+        let job = self.job(move |registry| {
             let registry = registry.ok_or_else(|| "too many pending TLS updates".to_owned());
             let apply = |it: &Registry| it.update(&update);
             Outcome::Update(token, registry.and_then(apply))
@@ -99,7 +98,7 @@ impl TlsOffload {
         self.outstanding == 0 && self.deadlines.is_empty()
     }
 
-    pub(crate) fn next_outcome(&mut self) -> Option<(MachineId, Outcome)> {
+    pub(crate) fn next_outcome(&mut self) -> Option<Outcome> {
         if self.outstanding == 0 {
             return None;
         }
@@ -107,9 +106,9 @@ impl TlsOffload {
     }
 
     /// Adds a deadline, and returns it.
-    pub(crate) fn add_deadline(&mut self, now: Instant, (owner, id): ConnectionKey) -> Instant {
+    pub(crate) fn add_deadline(&mut self, now: Instant, id: SocketId) -> Instant {
         let at = now + self.timeout;
-        self.deadlines.push_back((at, owner, id));
+        self.deadlines.push_back((at, id));
         at
     }
 
@@ -122,10 +121,10 @@ impl TlsOffload {
     pub(crate) fn next_expired(
         &mut self,
         now: Instant,
-        applies: impl Fn(Instant, MachineId, SocketId) -> bool,
-    ) -> Option<ConnectionKey> {
-        while self.deadlines.pop_front_if(|(at, owner, id)| !applies(*at, *owner, *id)).is_some() {}
-        self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, owner, id)| (owner, id))
+        applies: impl Fn(Instant, SocketId) -> bool,
+    ) -> Option<SocketId> {
+        while self.deadlines.pop_front_if(|(at, id)| !applies(*at, *id)).is_some() {}
+        self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, id)| id)
     }
 
     pub(crate) fn log_failure(
@@ -143,14 +142,10 @@ impl TlsOffload {
         }
     }
 
-    fn job(
-        &mut self,
-        owner: MachineId,
-        work: impl FnOnce(Option<&Registry>) -> Outcome + Send + 'static,
-    ) -> Job {
+    fn job(&mut self, work: impl FnOnce(Option<&Registry>) -> Outcome + Send + 'static) -> Job {
         self.outstanding += 1;
         let deliver = self.outcomes.delivery();
-        Box::new(move |registry| deliver((owner, work(registry))))
+        Box::new(move |registry| deliver(work(registry)))
     }
 }
 
@@ -176,7 +171,7 @@ mod tests {
         let [(leaves, left), _stays] = [(); 2].map(|()| {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let socket = Arc::new(Socket::accepted(listener.accept().unwrap().0.into()).unwrap());
-            let (key, handshake) = ((0, SocketId(Token::NONE)), Box::new(Handshake::new(None)));
+            let (key, handshake) = (SocketId(Token::NONE), Box::new(Handshake::new(None)));
             offload.submit_step(key, &socket, Arc::clone(&class.listener), handshake);
             (client, socket)
         });
@@ -184,7 +179,7 @@ mod tests {
         poll(&mut [PollFd::new(&*left, PollFlags::IN)], None).unwrap();
         std::thread::sleep(LONG_WAIT);
         drop(release);
-        let next = || offload.outcomes.recv().unwrap().1;
+        let next = || offload.outcomes.recv().unwrap();
         assert!(matches!(next(), Outcome::Step(_, Ok(Step::Abandoned))));
         // Its step runs, and finds no TLS settings.
         assert!(matches!(next(), Outcome::Step(_, Err(_))));

@@ -58,7 +58,7 @@ pub struct Sample {
 pub struct Thread {
     /// Its name, which includes its CPU.
     pub name: String,
-    /// Its first shard. Unlike the name, it is unique.
+    /// Its shard. Unlike the name, it is unique.
     pub shard: ShardId,
     /// Time spent in turns.
     pub busy: Duration,
@@ -78,7 +78,7 @@ impl Sample {
         self.node.quorum.is_some() && self.report_ages.len() == self.node.data.len() + 1
     }
 
-    /// Whether the thread runs a data shard, and not only the quorum shard.
+    /// Whether the thread runs a data shard, and not the quorum shard.
     pub(crate) fn serves_data(&self, thread: &Thread) -> bool {
         usize::from(thread.shard.0) + 1 < self.report_ages.len()
     }

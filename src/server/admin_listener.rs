@@ -178,7 +178,7 @@ impl Observer {
         let (uptime, shards) = (self.started.elapsed(), self.monitor.shards());
         let threads = self.monitor.threads().into_iter().map(|thread| Thread {
             name: thread.name,
-            shard: thread.shards.first().copied().unwrap_or_default(),
+            shard: thread.shard,
             busy: Duration::from_nanos(thread.counters.busy_nanos),
             stalls: thread.counters.stalls,
             stalled: Duration::from_nanos(thread.counters.stall_nanos),

@@ -5,13 +5,13 @@ use runtime::{Backend, SocketBuffers};
 
 /// Kafka's value for leaving a buffer to the kernel.
 const KERNEL_DEFAULT: i32 = -1;
-/// The budget for receive chunks grows by this much per core, up to the limit below.
-const RECEIVE_BYTES_PER_CORE: usize = 15 << 20;
+/// The budget for receive chunks grows by this much per data shard, up to the limit below.
+const RECEIVE_BYTES_PER_SHARD: usize = 15 << 20;
 const RECEIVE_BYTES_MAX: usize = 128 << 20;
 
 /// The node's budget for receive chunks.
-pub(crate) fn receive_bytes_max(cores: usize) -> usize {
-    (RECEIVE_BYTES_PER_CORE * cores).min(RECEIVE_BYTES_MAX)
+pub(crate) fn receive_bytes_max(data_shards: usize) -> usize {
+    (RECEIVE_BYTES_PER_SHARD * data_shards.max(1)).min(RECEIVE_BYTES_MAX)
 }
 
 /// `corelane.io.backend`, or `None` for `auto`, which [`runtime::probe`] resolves.

@@ -56,9 +56,9 @@ impl Layout {
         Some(format!("corelane.polling.enable has no effect, because {cause}"))
     }
 
-    /// The number of threads that run shards. The quorum shares that of a data shard on its core.
+    /// The number of threads that run shards. Each has its own, even if it shares a core.
     pub(crate) fn event_loops(&self) -> usize {
-        self.data.len() + usize::from(!self.data.contains(&self.quorum))
+        self.data.len() + 1
     }
 
     /// The shards and their CPUs, for `corelane check`.

@@ -53,8 +53,8 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::process::{Child, Command, Stdio};
 
-    use io_api::{Effects, Event, Machine, Now, ShardId};
-    use runtime::{MachineFactory, NodeSpec, Settings, ThreadSpec};
+    use io_api::{Effects, Event, Machine, Now};
+    use runtime::{NodeSpec, Settings, ThreadSpec};
     use rustix::process::Signal;
     use serde_json::Value;
 
@@ -86,16 +86,13 @@ mod tests {
         rustix::process::setrlimit(rustix::process::Resource::Core, limit).unwrap();
         super::install_hook();
         let _logging = crate::output::start_logging().unwrap();
-        let shard = |id| {
-            let make: MachineFactory<()> = Box::new(move || Box::new(Shard { panics: id == 1 }));
-            (ShardId(id), make)
-        };
-        let thread = ThreadSpec {
+        let thread = |id| ThreadSpec {
             name: "core-7".to_owned(),
             core: None,
-            machines: (0..3).map(shard).collect(),
+            machine: Box::new(move || Box::new(Shard { panics: id == 1 })),
         };
-        let spec = NodeSpec { threads: vec![thread], settings: Settings::default() };
+        let spec =
+            NodeSpec { threads: (0..3).map(thread).collect(), settings: Settings::default() };
         runtime::run(spec).unwrap();
     }
 

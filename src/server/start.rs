@@ -91,7 +91,7 @@ fn runtime_settings(config: &BrokerConfig, layout: &Layout, descriptors: Descrip
         backend: io_settings::backend(config),
         polling_shards: if layout.polls() { layout.data.len() } else { 0 },
         socket_buffers: io_settings::socket_buffers(config),
-        receive_bytes_max: io_settings::receive_bytes_max(layout.event_loops()),
+        receive_bytes_max: io_settings::receive_bytes_max(layout.data.len()),
         measure_memory: memory::meter(),
         set_log_levels: output::set_log_levels,
         release_memory: host::allocator::release,
@@ -176,28 +176,13 @@ fn log_directory(directory: &directories::DataDirectory) -> LogDirectorySetup {
 }
 
 fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Message>>, String> {
-    let mut threads: Vec<ThreadSpec<node::Message>> = Vec::new();
-    for machine in node::machines(plan)? {
-        let core = match machine.role {
-            Role::Data => layout.data[usize::from(machine.shard.0)],
-            Role::Quorum => layout.quorum,
-        };
-        let entry = (machine.shard, machine.build);
-        // Data shards never share a thread, even on one core.
-        let is_quorum = matches!(machine.role, Role::Quorum);
-        match threads.iter_mut().rfind(|thread| is_quorum && thread.core == Some(core)) {
-            Some(thread) => thread.machines.push(entry),
-            None => threads.push(ThreadSpec {
-                name: format!("core-{core}"),
-                core: Some(core),
-                machines: vec![entry],
-            }),
-        }
-    }
-    if !layout.is_pinned {
-        threads.iter_mut().for_each(|thread| thread.core = None);
-    }
-    Ok(threads)
+    let cores = layout.data.iter().chain([&layout.quorum]);
+    let thread = |(machine, core): (node::NodeMachine, &usize)| ThreadSpec {
+        name: format!("core-{core}"),
+        core: layout.is_pinned.then_some(*core),
+        machine: machine.build,
+    };
+    Ok(node::machines(plan)?.into_iter().zip(cores).map(thread).collect())
 }
 
 /// A seed for the random generators of the state machines.

@@ -7,7 +7,6 @@ use io_api::Token;
 
 use super::jobs;
 use super::workers::Workers;
-use crate::context::MachineId;
 use crate::disk_queues::QueueKind;
 
 /// Holds the latest sync until another effect follows, or the turn ends.
@@ -15,7 +14,6 @@ use crate::disk_queues::QueueKind;
 pub(super) struct DirectorySyncs(Option<Held>);
 
 struct Held {
-    owner: MachineId,
     directory: PathBuf,
     tokens: Vec<Token>,
     now: Instant,
@@ -25,17 +23,17 @@ impl DirectorySyncs {
     pub(super) fn add(
         &mut self,
         workers: &mut Workers,
-        (owner, token): (MachineId, Token),
+        token: Token,
         directory: PathBuf,
         now: Instant,
     ) {
         match &mut self.0 {
-            Some(held) if held.owner == owner && held.directory == directory => {
+            Some(held) if held.directory == directory => {
                 held.tokens.push(token);
             }
             _ => {
                 self.submit(workers);
-                self.0 = Some(Held { owner, directory, tokens: vec![token], now });
+                self.0 = Some(Held { directory, tokens: vec![token], now });
             }
         }
     }
@@ -49,8 +47,8 @@ impl DirectorySyncs {
 
     #[inline(never)]
     fn submit_held(&mut self, workers: &mut Workers) {
-        let Some(Held { owner, directory, tokens, now }) = self.0.take() else { return };
-        let queue = workers.queues.queue_of(owner, &directory, QueueKind::Paths);
+        let Some(Held { directory, tokens, now }) = self.0.take() else { return };
+        let queue = workers.queues.queue_of(&directory, QueueKind::Paths);
         let job = Box::new(move |shared: &_| jobs::sync_directory(tokens, directory, shared));
         workers.submit(queue, job, now);
     }

@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use io_api::{FileEffect, IoResult, Token};
 
-use crate::context::MachineId;
-
 /// A file with operations in flight.
 #[derive(Default)]
 pub(super) struct BusyFile {
@@ -17,32 +15,28 @@ pub(super) struct BusyFile {
     /// The file is being opened, written or resized, so every later effect waits.
     pub(super) is_blocked: bool,
     /// The first effect that has to wait, and all later ones.
-    waiting: VecDeque<(MachineId, FileEffect<Token>)>,
+    waiting: VecDeque<FileEffect<Token>>,
     write_backs: u32,
     /// Those of them that have left the queue of the disk threads.
     running_write_backs: Option<Arc<AtomicU32>>,
     /// Syncs that succeeded during a write-back. The kernel reports a write error to only one of
     /// the two, so these await the write-back's result.
-    synced: Vec<(MachineId, Token)>,
+    synced: Vec<Token>,
 }
 
 impl BusyFile {
     /// Returns the effect if it may be performed now.
-    pub(super) fn admit(
-        &mut self,
-        owner: MachineId,
-        effect: FileEffect<Token>,
-    ) -> Option<FileEffect<Token>> {
+    pub(super) fn admit(&mut self, effect: FileEffect<Token>) -> Option<FileEffect<Token>> {
         if self.waiting.is_empty() && !self.must_wait(&effect) {
             return Some(effect);
         }
-        self.waiting.push_back((owner, effect));
+        self.waiting.push_back(effect);
         None
     }
 
     /// The oldest waiting effect, if it may be performed now.
-    pub(super) fn next_ready(&mut self) -> Option<(MachineId, FileEffect<Token>)> {
-        let (_, effect) = self.waiting.front()?;
+    pub(super) fn next_ready(&mut self) -> Option<FileEffect<Token>> {
+        let effect = self.waiting.front()?;
         if self.must_wait(effect) { None } else { self.waiting.pop_front() }
     }
 
@@ -68,7 +62,7 @@ impl BusyFile {
     }
 
     /// Returns the syncs that end with this result.
-    pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<(MachineId, Token)> {
+    pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<Token> {
         self.write_backs -= 1;
         self.running_write_backs.iter().for_each(|it| _ = it.fetch_sub(1, Ordering::SeqCst));
         let is_known = result.is_err() || !self.is_writing_back();
@@ -76,9 +70,9 @@ impl BusyFile {
     }
 
     /// Returns whether a successful sync must wait for [`Self::on_written_back`].
-    pub(super) fn defers_sync(&mut self, owner: MachineId, token: Token) -> bool {
+    pub(super) fn defers_sync(&mut self, token: Token) -> bool {
         let defers = self.is_writing_back();
-        self.synced.extend(defers.then_some((owner, token)));
+        self.synced.extend(defers.then_some(token));
         defers
     }
 
@@ -106,13 +100,13 @@ mod tests {
 
     #[test]
     fn a_sync_beside_write_backs_ends_with_their_first_error_or_the_last_of_them() {
-        let sync = (0, Token::from_bits(1));
+        let sync = Token::from_bits(1);
         let failure = Err(uring::io_error("write back", "f", &std::io::Error::other("EIO")));
         for (first, expected) in [(Ok(()), [vec![], vec![sync]]), (failure, [vec![sync], vec![]])] {
             let mut busy = BusyFile::default();
-            assert!(!busy.defers_sync(sync.0, sync.1));
+            assert!(!busy.defers_sync(sync));
             (0..2).for_each(|_| busy.on_write_back_queued()());
-            assert!(busy.defers_sync(sync.0, sync.1) && !busy.is_idle());
+            assert!(busy.defers_sync(sync) && !busy.is_idle());
             assert_eq!([first, Ok(())].map(|result| busy.on_written_back(&result)), expected);
             assert!(busy.is_idle());
         }
@@ -122,9 +116,9 @@ mod tests {
     fn a_sync_does_not_wait_for_a_queued_write_back() {
         let mut file = BusyFile::default();
         let begin = file.on_write_back_queued();
-        assert!(!file.defers_sync(0, Token::NONE));
+        assert!(!file.defers_sync(Token::NONE));
         begin();
-        assert!(file.defers_sync(0, Token::NONE));
+        assert!(file.defers_sync(Token::NONE));
         assert_eq!(file.on_written_back(&Ok(())).len(), 1);
     }
 }

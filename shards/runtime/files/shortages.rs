@@ -54,7 +54,8 @@ mod tests {
     fn only_shortages_are_retried_and_only_while_the_node_runs() {
         let pool = Shared::start_helpers(1).unwrap();
         let open_files = OpenFiles::new(100, 1, pool.queue(0));
-        let shared = Shared::new(Vec::new(), 1, open_files, &pool, SharedMemory::new(0)).unwrap();
+        let shared =
+            Shared::new(vec![String::new()], open_files, &pool, SharedMemory::new(0)).unwrap();
         let last_error = || {
             use Errno as E;
             let errors = [E::NOMEM, E::AGAIN, E::CANCELED, E::MFILE, E::NFILE, E::IO, E::NOSPC];

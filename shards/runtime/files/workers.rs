@@ -11,7 +11,6 @@ use uring::{JobQueue, Slot};
 use super::disks::Disks;
 use super::jobs::{Job, JobResult};
 use super::waits::DiskWaits;
-use crate::context::MachineId;
 use crate::disk_queues::{DiskQueue, DiskQueues, QueueKind};
 use crate::settings::Settings;
 use crate::shared::Shared;
@@ -22,8 +21,8 @@ const BATCH_JOBS_MAX: usize = 64;
 pub(super) struct Workers {
     pub(super) queues: DiskQueues<Job>,
     pub(super) disks: Arc<Disks>,
-    /// The machine of [`Settings::urgent_shard`], if it is on this core.
-    urgent: Option<MachineId>,
+    /// Whether this is the [`Settings::urgent_shard`].
+    is_urgent: bool,
     results: Receiver<(DiskQueue, JobResult)>,
     jobs_in_flight: usize,
     /// The turn's jobs. The core locks each pool and wakes a thread once for all of them.
@@ -51,13 +50,12 @@ impl Workers {
         settings: &Settings,
         (shared, disks): (Arc<Shared>, Arc<Disks>),
         thread: usize,
-        urgent: Option<MachineId>,
     ) -> Self {
         let (sender, results) = channel();
         Self {
             queues: DiskQueues::new(settings.disks.clone(), disks.progress()),
             disks,
-            urgent,
+            is_urgent: settings.urgent_shard.is_some_and(|shard| usize::from(shard.0) == thread),
             results,
             jobs_in_flight: 0,
             pending: Vec::new(),
@@ -149,16 +147,16 @@ impl Workers {
 
     #[inline(never)]
     fn submit_pending(&mut self) {
-        let Self { pending, batched, disks, urgent, inbox, .. } = self;
+        let Self { pending, batched, disks, is_urgent, inbox, .. } = self;
         while let Some(&(queue, _)) = batched.first() {
             let jobs = batched.extract_if(.., |(own, _)| *own == queue).map(|(_, job)| job);
             let batch = Vec::from_iter(jobs.take(BATCH_JOBS_MAX));
             pending.push((queue, false, Box::new(move || batch.into_iter().for_each(|job| job()))));
         }
-        let pool_of = |queue: &DiskQueue| disks.pool(queue.disk, *urgent == Some(queue.owner));
-        let slot_of = |DiskQueue { owner, kind, .. }, is_serial: bool| {
-            let sequence = (inbox.thread << MachineId::BITS) | usize::from(owner);
-            Slot { queue: kind as usize, sequence: is_serial.then_some(sequence) }
+        let pool_of = |queue: &DiskQueue| disks.pool(queue.disk, *is_urgent);
+        let slot_of = |queue: DiskQueue, is_serial: bool| Slot {
+            queue: queue.kind as usize,
+            sequence: is_serial.then_some(inbox.thread),
         };
         while let Some(pool) = pending.first().map(|(queue, ..)| pool_of(queue)) {
             let jobs = pending.extract_if(.., |(queue, ..)| std::ptr::eq(pool_of(queue), pool));
@@ -182,12 +180,12 @@ impl Workers {
     }
 
     fn threads_of(&self, queue: DiskQueue) -> JobQueue {
-        self.disks.pool(queue.disk, self.urgent == Some(queue.owner)).queue(queue.kind as usize)
+        self.disks.pool(queue.disk, self.is_urgent).queue(queue.kind as usize)
     }
 
     fn start(&mut self, queue: DiskQueue, job: Job, is_serial: bool) {
         let job = self.prepare(queue, job);
-        // The calls that take a path run in order, for each machine and disk.
+        // The calls that take a path run in order, for each shard and disk.
         self.pending.push((queue, is_serial || queue.kind == QueueKind::Paths, job));
     }
 
@@ -199,7 +197,7 @@ impl Workers {
         let throttle =
             matches!(queue.kind, QueueKind::Paths | QueueKind::Removals | QueueKind::Writes)
                 .then(|| Arc::clone(self.disks.throttle(queue.disk)))
-                .filter(|_| self.urgent != Some(queue.owner));
+                .filter(|_| !self.is_urgent);
         let syncs =
             (queue.kind == QueueKind::Syncs).then(|| Arc::clone(self.disks.throttle(queue.disk)));
         Box::new(move || {

@@ -2,9 +2,7 @@
 //! how late the core's turns are meanwhile (decision 0075).
 
 use base::{Duration, Instant, Timers};
-use io_api::ColdReads;
-
-use crate::context::ConnectionKey;
+use io_api::{ColdReads, SocketId};
 
 /// While it reads from the disk, a core takes a turn this often, so that it notices delays.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
@@ -39,7 +37,7 @@ pub(crate) struct ColdReadPacer {
     /// `None` without a recent cache miss.
     reading: Option<Reading>,
     /// A connection has at most one entry.
-    postponed: Timers<ConnectionKey>,
+    postponed: Timers<SocketId>,
 }
 
 #[derive(Debug)]
@@ -69,7 +67,7 @@ impl ColdReadPacer {
     pub(crate) fn admit(
         &mut self,
         now: Instant,
-        connection: ConnectionKey,
+        connection: SocketId,
         progress: &mut ColdProgress,
         reserve: impl FnOnce() -> Instant,
     ) -> bool {
@@ -107,7 +105,7 @@ impl ColdReadPacer {
     }
 
     /// A postponed connection whose time has come. It may have been closed.
-    pub(crate) fn next_resumed(&mut self, now: Instant) -> Option<ConnectionKey> {
+    pub(crate) fn next_resumed(&mut self, now: Instant) -> Option<SocketId> {
         self.postponed.expired(now)
     }
 
@@ -120,7 +118,7 @@ impl ColdReadPacer {
 
 #[cfg(test)]
 mod tests {
-    use io_api::{SocketId, Token};
+    use io_api::Token;
 
     use super::*;
 
@@ -132,7 +130,7 @@ mod tests {
     fn each_connection_waits_for_its_bytes_but_a_single_miss_does_not() {
         let mut pacer = ColdReadPacer::default();
         pacer.set_rate(Some(100_000_000));
-        for key in [0, 1].map(|owner| (owner, SocketId(Token::NONE))) {
+        for key in [0, 1].map(|index| SocketId(Token::from_bits(index))) {
             let mut progress = ColdProgress::default();
             progress.on_sent(usize::MAX / 2);
             assert!(pacer.admit(at(0), key, &mut progress, || at(0)));
@@ -148,7 +146,7 @@ mod tests {
     #[test]
     fn a_repeated_miss_waits_for_its_disk_and_is_charged_once() {
         let (mut pacer, mut progress) = (ColdReadPacer::default(), ColdProgress::default());
-        let key = (0, SocketId(Token::NONE));
+        let key = SocketId(Token::NONE);
         assert!(pacer.admit(at(0), key, &mut progress, || at(20)));
         progress.on_sent(256 << 10);
         assert!(!pacer.admit(at(1), key, &mut progress, || at(40)));
@@ -162,7 +160,7 @@ mod tests {
     fn late_turns_are_measured_until_the_reads_end() {
         let (mut pacer, mut progress) = (ColdReadPacer::default(), ColdProgress::default());
         progress.on_sent(7);
-        assert!(pacer.admit(at(0), (0, SocketId(Token::NONE)), &mut progress, || at(0)));
+        assert!(pacer.admit(at(0), SocketId(Token::NONE), &mut progress, || at(0)));
         assert_eq!(pacer.next_deadline(), Some(at(2)));
         [2, 9, 10].into_iter().for_each(|ms| pacer.on_turn(at(ms)));
         let late = ColdReads { bytes: 7, turn_delay: Duration::from_millis(5) };

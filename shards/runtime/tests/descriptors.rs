@@ -51,7 +51,7 @@ fn server(files: &[FileRef]) -> (Node, SocketAddr) {
         listen(now, event, effects);
     });
     let second = machine(move |_, event, effects| second_serve(&event, effects));
-    (start(vec![vec![first], vec![second]], Settings::default()), next(&address))
+    (start(vec![first, second], Settings::default()), next(&address))
 }
 
 /// Returns once the response is queued.

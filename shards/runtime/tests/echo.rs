@@ -12,8 +12,7 @@ use fixture::{connect, echo, listener, machine, next, start, stop};
 use runtime::{Node, Settings};
 
 /// A node whose first machine listens, and all of whose machines echo.
-fn echo_node(threads: u16, machines_per_thread: u16, settings: Settings) -> (Node, SocketAddr) {
-    let shards = threads * machines_per_thread;
+fn echo_node(shards: u16, settings: Settings) -> (Node, SocketAddr) {
     let (mut listen, address) = listener(shards);
     let mut first = Some(machine(move |now, event, effects| {
         echo(&event, effects);
@@ -21,9 +20,7 @@ fn echo_node(threads: u16, machines_per_thread: u16, settings: Settings) -> (Nod
     }));
     let mut make =
         || first.take().unwrap_or_else(|| machine(|_, event, effects| echo(&event, effects)));
-    let threads =
-        (0..threads).map(|_| (0..machines_per_thread).map(|_| make()).collect()).collect();
-    let node = start(threads, settings);
+    let node = start((0..shards).map(|_| make()).collect(), settings);
     let address = next(&address);
     (node, address)
 }
@@ -49,8 +46,8 @@ fn round_trips(address: SocketAddr, seed: usize, length: usize, count: usize) {
 
 #[test]
 fn frames_of_every_size_are_echoed_on_many_connections() {
-    for (threads, machines) in [(1, 1), (2, 1), (2, 2)] {
-        let (node, address) = echo_node(threads, machines, Settings::default());
+    for shards in [1, 2, 4] {
+        let (node, address) = echo_node(shards, Settings::default());
         thread::scope(|scope| {
             for seed in 0..16 {
                 scope.spawn(move || round_trips(address, seed, 1 + seed * 7, 50));

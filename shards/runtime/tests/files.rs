@@ -47,12 +47,11 @@ impl std::ops::Deref for Disk {
     }
 }
 
-/// Each has its own thread.
 fn start_shards<const N: usize>(settings: Settings) -> (Node, [Shard; N]) {
     let mut threads = Vec::new();
     let shards = [(); N].map(|()| {
         let (shard, machine) = Shard::new();
-        threads.push(vec![machine]);
+        threads.push(machine);
         shard
     });
     (start(threads, settings), shards)
@@ -306,7 +305,7 @@ fn discarded_files_are_freed_at_the_scheduled_rate() {
     let ((disk, machine), dir) = (Shard::new(), disk_dir());
     let ((sender, samples), (lift, lifted)) = (channel(), channel::<()>());
     let budget = io_api::DiskBudget::default();
-    let scheduler = fixture::scheduler(move |sample| {
+    let scheduler = fixture::scheduler(machine, move |sample| {
         let _ = sender.send(sample.disks[0]);
         let is_limited = lifted.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty);
         let limits = is_limited.then_some(io_api::ClassLimits { floor: 1, read_bytes: 1 });
@@ -314,7 +313,7 @@ fn discarded_files_are_freed_at_the_scheduled_rate() {
         io_api::IoRates { budgets: vec![budget.clone()], ..Default::default() }
     });
     let settings = Settings { disks: vec![dir.path().into()], ..Settings::default() };
-    let (node, path) = (start(vec![vec![machine, scheduler]], settings), dir.path().join("a"));
+    let (node, path) = (start(vec![scheduler], settings), dir.path().join("a"));
     // A process that another test is starting could inherit a descriptor of this one.
     let created = Command::new("truncate").arg("-s300M").arg(&path).status();
     assert!(created.expect("runs").success());

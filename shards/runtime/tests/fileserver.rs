@@ -78,7 +78,7 @@ fn server(path: &Path, tls: bool) -> (Node, SocketAddr, Receiver<Event<u64>>) {
         }
     });
     let settings = if tls { secure::settings() } else { Settings::default() };
-    let node = start(vec![vec![first], vec![second]], settings);
+    let node = start(vec![first, second], settings);
     let address = next(&address);
     (node, address, events)
 }
@@ -187,11 +187,11 @@ fn cold_reads_of_a_delayed_core_are_postponed_and_complete() {
         event => listen(now, event, effects),
     });
     let mut is_late = false;
-    let scheduler = fixture::scheduler(move |sample| {
+    let scheduler = fixture::scheduler(serve, move |sample| {
         is_late |= sample.cold_reads.is_some_and(|it| it.turn_delay > Duration::from_millis(5));
         io_api::IoRates { cold_reads: is_late.then_some(8 << 20), ..Default::default() }
     });
-    let node = start(vec![vec![serve, scheduler]], Settings::default());
+    let node = start(vec![scheduler], Settings::default());
     let (mut stream, started) = (connect(next(&address)), Instant::now());
     while total(&node, |counters| counters.cold_reads_postponed) < 3 {
         assert!(started.elapsed() < Duration::from_secs(30), "no read was postponed");

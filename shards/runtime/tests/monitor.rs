@@ -32,7 +32,7 @@ fn the_latest_report_stays_readable_while_its_core_stalls() {
     let monitor = Monitor::default();
     assert!(monitor.shards().is_empty());
     let settings = Settings { monitor: Some(monitor.clone()), ..Settings::default() };
-    let node = start(vec![vec![machine(|_, _, _: &mut Effects<u64>| {}), reporter]], settings);
+    let node = start(vec![machine(|_, _, _: &mut Effects<u64>| {}), reporter], settings);
     next(&stalled);
     let shards = monitor.shards();
     assert!(shards[0].report.is_none());
@@ -40,8 +40,8 @@ fn the_latest_report_stays_readable_while_its_core_stalls() {
     assert!(shards[1].age >= STALL, "{shards:?}");
     resume.send(()).expect("the machine waits");
     stop(node);
-    let thread = &monitor.threads()[0];
-    assert_eq!(thread.shards, [ShardId(0), ShardId(1)]);
+    let thread = &monitor.threads()[1];
+    assert_eq!(thread.shard, ShardId(1));
     assert!(thread.counters.stalls >= 1, "{thread:?}");
     assert!(Duration::from_nanos(thread.counters.stall_nanos) >= STALL, "{thread:?}");
 }

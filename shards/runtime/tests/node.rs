@@ -12,17 +12,7 @@ use std::time::Duration;
 
 use fixture::{TIMEOUT, listener, machine, next, start, stop};
 use io_api::{Effect, Effects, Event, Instant, ShardId};
-use runtime::{Backend, MachineFactory, Node, NodeSpec, Settings, ThreadSpec, cores};
-
-/// Both machines on one thread, and each on its own.
-fn placements(
-    make: impl Fn() -> [MachineFactory<u64>; 2],
-) -> impl Iterator<Item = Vec<Vec<MachineFactory<u64>>>> {
-    [false, true].into_iter().map(move |is_split| {
-        let [one, other] = make();
-        if is_split { vec![vec![one], vec![other]] } else { vec![vec![one, other]] }
-    })
-}
+use runtime::{Backend, Node, NodeSpec, Settings, ThreadSpec, cores};
 
 #[test]
 fn lazy_messages_keep_their_order_and_a_full_lane_wakes_its_receiver() {
@@ -48,7 +38,7 @@ fn lazy_messages_keep_their_order_and_a_full_lane_wakes_its_receiver() {
         }
     });
     let settings = Settings { lane_slots: 8, ..Settings::default() };
-    let node = start(vec![vec![client], vec![server]], settings);
+    let node = start(vec![client, server], settings);
     next(&done);
     stop(node);
 }
@@ -57,36 +47,30 @@ fn lazy_messages_keep_their_order_and_a_full_lane_wakes_its_receiver() {
 fn requests_and_replies_keep_their_order_through_full_lanes() {
     const COUNT: u64 = 20_000;
     let (sender, done) = channel();
-    let make = move || {
-        let sender = sender.clone();
-        let (mut requested, mut replied) = (0, 0);
-        let client = machine(move |_, event, effects: &mut Effects<u64>| {
-            if let Event::Mesh { from, message } = event {
-                assert_eq!((from, message), (ShardId(1), replied * 2));
-                replied += 1;
-            }
-            // More in flight than the lane has slots.
-            while requested < COUNT && requested - replied < 100 {
-                effects.request(ShardId(1), requested);
-                requested += 1;
-            }
-            if replied == COUNT {
-                sender.send(()).expect("the test waits");
-                replied += 1;
-            }
-        });
-        let server = machine(|_, event, effects: &mut Effects<u64>| {
-            if let Event::Mesh { from, message } = event {
-                effects.reply(from, message * 2);
-            }
-        });
-        [client, server]
-    };
-    for threads in placements(make) {
-        let node = start(threads, Settings { lane_slots: 8, ..Settings::default() });
-        next(&done);
-        stop(node);
-    }
+    let (mut requested, mut replied) = (0, 0);
+    let client = machine(move |_, event, effects: &mut Effects<u64>| {
+        if let Event::Mesh { from, message } = event {
+            assert_eq!((from, message), (ShardId(1), replied * 2));
+            replied += 1;
+        }
+        // More in flight than the lane has slots.
+        while requested < COUNT && requested - replied < 100 {
+            effects.request(ShardId(1), requested);
+            requested += 1;
+        }
+        if replied == COUNT {
+            sender.send(()).expect("the test waits");
+            replied += 1;
+        }
+    });
+    let server = machine(|_, event, effects: &mut Effects<u64>| {
+        if let Event::Mesh { from, message } = event {
+            effects.reply(from, message * 2);
+        }
+    });
+    let node = start(vec![client, server], Settings { lane_slots: 8, ..Settings::default() });
+    next(&done);
+    stop(node);
 }
 
 /// Each round waits for a socket, a disk thread, a timer and another core.
@@ -111,7 +95,7 @@ fn a_polling_core_neither_sleeps_nor_runs_turns_between_its_inputs() {
         }
     });
     let settings = Settings { polling_shards: 1, ..Settings::default() };
-    let node = start(vec![vec![polling], vec![sleeping]], settings);
+    let node = start(vec![polling, sleeping], settings);
     let mut stream = fixture::connect(next(&address));
     for _ in 0..ROUNDS {
         stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])).unwrap();
@@ -126,55 +110,62 @@ fn a_polling_core_neither_sleeps_nor_runs_turns_between_its_inputs() {
 
 #[test]
 fn a_backlog_that_overflows_ends_the_node() {
-    let make = || {
-        let sender = machine(|_, event, effects: &mut Effects<u64>| {
-            if let Event::Started = event {
-                (0..1_000).for_each(|n| effects.request(ShardId(1), n));
-            }
-        });
-        // The receiver is too slow to drain the lane during the burst.
-        let receiver = machine(|_, _, _: &mut Effects<u64>| {
-            thread::sleep(Duration::from_millis(10));
-        });
-        [sender, receiver]
-    };
-    for threads in placements(make).filter(|threads| threads.len() > 1) {
-        let node =
-            start(threads, Settings { lane_slots: 4, lane_backlog_max: 4, ..Settings::default() });
-        let overflow = "the Request lane from shard 0 to shard 1 overflows";
-        let error = node.wait().expect_err("a panic");
-        assert_eq!(error.split_once(" panicked: ").map(|it| it.1), Some(overflow), "{error}");
-    }
+    let sender = machine(|_, event, effects: &mut Effects<u64>| {
+        if let Event::Started = event {
+            (0..1_000).for_each(|n| effects.request(ShardId(1), n));
+        }
+    });
+    // The receiver is too slow to drain the lane during the burst.
+    let receiver = machine(|_, _, _: &mut Effects<u64>| {
+        thread::sleep(Duration::from_millis(10));
+    });
+    let node = start(
+        vec![sender, receiver],
+        Settings { lane_slots: 4, lane_backlog_max: 4, ..Settings::default() },
+    );
+    let overflow = "the Request lane from shard 0 to shard 1 overflows";
+    let error = node.wait().expect_err("a panic");
+    assert_eq!(error.split_once(" panicked: ").map(|it| it.1), Some(overflow), "{error}");
 }
 
 #[test]
 fn latest_posted_message_is_delivered() {
     let (sender, seen) = channel();
-    let make = move || {
-        let sender = sender.clone();
-        let poster = machine(|_, event, effects: &mut Effects<u64>| {
-            if let Event::Started = event {
-                (1..=100).for_each(|n| effects.push(Effect::Post { to: ShardId(1), message: n }));
-            }
-        });
-        let receiver = machine(move |_, event, _: &mut Effects<u64>| {
-            if let Event::Mesh { from: ShardId(0), message } = event {
-                sender.send(message).expect("the test waits");
-            }
-        });
-        [poster, receiver]
-    };
-    for threads in placements(make) {
-        let node = start(threads, Settings::default());
-        let mut last = 0;
-        while last < 100 {
-            let message = next(&seen);
-            assert!(message > last);
-            last = message;
+    let poster = machine(|_, event, effects: &mut Effects<u64>| {
+        if let Event::Started = event {
+            (1..=100).for_each(|n| effects.push(Effect::Post { to: ShardId(1), message: n }));
         }
-        stop(node);
-        assert_eq!(seen.try_iter().count(), 0);
+    });
+    let receiver = machine(move |_, event, _: &mut Effects<u64>| {
+        if let Event::Mesh { from: ShardId(0), message } = event {
+            sender.send(message).expect("the test waits");
+        }
+    });
+    let node = start(vec![poster, receiver], Settings::default());
+    let mut last = 0;
+    while last < 100 {
+        let message = next(&seen);
+        assert!(message > last);
+        last = message;
     }
+    stop(node);
+    assert_eq!(seen.try_iter().count(), 0);
+}
+
+#[test]
+fn a_shard_gets_its_own_messages_and_latest_post() {
+    let (sender, seen) = channel();
+    let script = machine(move |_, event, effects: &mut Effects<u64>| match event {
+        Event::Started => {
+            (1..=3).for_each(|n| effects.push(Effect::Post { to: ShardId(0), message: n }));
+            effects.request(ShardId(0), 7);
+        }
+        Event::Mesh { from: ShardId(0), message } => sender.send(message).expect("the test waits"),
+        _ => {}
+    });
+    let node = start(vec![script], Settings::default());
+    assert_eq!([next(&seen), next(&seen)], [7, 3]);
+    stop(node);
 }
 
 #[test]
@@ -194,7 +185,7 @@ fn timer_fires_once_at_its_deadline() {
         }
         _ => {}
     });
-    let node = start(vec![vec![script]], Settings::default());
+    let node = start(vec![script], Settings::default());
     let (begin, end) = (next(&woken), next(&woken));
     assert!(end >= begin + Duration::from_millis(30), "woken {:?} early", end.since(begin));
     assert!(woken.recv_timeout(Duration::from_millis(100)).is_err(), "cancelled, but woken");
@@ -233,7 +224,7 @@ fn a_connection_that_moves_after_every_read_loses_no_byte() {
     });
     let second = machine(move |_, mut event, effects| second(&mut event, effects));
     let third = machine(move |_, mut event, effects| third(&mut event, effects));
-    let node = start(vec![vec![first], vec![second, third]], Settings::default());
+    let node = start(vec![first, second, third], Settings::default());
     let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
     TcpStream::connect(next(&address)).unwrap().write_all(&sent).unwrap();
     assert!(next(&ended) == sent);
@@ -256,7 +247,7 @@ fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
         _ => {}
     });
     let settings = Settings { connections_max: 1, ..Settings::default() };
-    let node = start(vec![vec![first], vec![second]], settings);
+    let node = start(vec![first, second], settings);
     let address = next(&address);
     let _kept = TcpStream::connect(address).unwrap();
     assert_eq!(next(&events), "opened");
@@ -283,7 +274,7 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
         }
         fixture::echo(&event, effects);
     });
-    let node = start(vec![vec![first], vec![second]], Settings::default());
+    let node = start(vec![first, second], Settings::default());
     let address = next(&address);
     // More at once than the lane between the threads has slots.
     let mut streams: Vec<TcpStream> =
@@ -307,35 +298,27 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
 
 #[test]
 fn fail_effect_stops_the_node_with_its_message() {
-    let make = || {
-        let failing = machine(|_, event, effects: &mut Effects<u64>| {
-            if let Event::Started = event {
-                effects.push(Effect::Fail { message: "The disk is broken.".to_owned() });
-                // The other effects of the failing turn must be dropped.
-                effects.request(ShardId(1), 1);
-            }
-        });
-        let other = machine(|_, event, _| assert!(!matches!(event, Event::Mesh { .. })));
-        [failing, other]
-    };
-    for threads in placements(make) {
-        let error = start(threads, Settings::default()).wait().expect_err("a failure");
-        assert_eq!(error, "The disk is broken.");
-    }
+    let failing = machine(|_, event, effects: &mut Effects<u64>| {
+        if let Event::Started = event {
+            effects.push(Effect::Fail { message: "The disk is broken.".to_owned() });
+            // The other effects of the failing turn must be dropped.
+            effects.request(ShardId(1), 1);
+        }
+    });
+    let other = machine(|_, event, _| assert!(!matches!(event, Event::Mesh { .. })));
+    let error = start(vec![failing, other], Settings::default()).wait().expect_err("a failure");
+    assert_eq!(error, "The disk is broken.");
 }
 
 #[test]
 fn panic_stops_the_node_and_is_reported() {
-    let make = || {
-        let panicking = machine(|_, event, _: &mut Effects<u64>| {
-            assert!(!matches!(event, Event::Started), "a bug");
-        });
-        [panicking, machine(|_, _, _| {})]
-    };
-    for threads in placements(make) {
-        let error = start(threads, Settings::default()).wait().expect_err("a panic");
-        assert_eq!(error, "thread test-0 panicked: a bug");
-    }
+    let panicking = machine(|_, event, _: &mut Effects<u64>| {
+        assert!(!matches!(event, Event::Started), "a bug");
+    });
+    let error = start(vec![panicking, machine(|_, _, _| {})], Settings::default())
+        .wait()
+        .expect_err("a panic");
+    assert_eq!(error, "thread test-0 panicked: a bug");
 }
 
 #[test]
@@ -343,7 +326,7 @@ fn repeated_restarts_leak_no_threads() {
     let open = || std::fs::read_dir("/proc/self/task").expect("a listing").count();
     let threads_before = open();
     for _ in 0..30 {
-        let threads = (0..4).map(|_| vec![machine(|_, _, _| {})]).collect();
+        let threads = (0..4).map(|_| machine(|_, _, _| {})).collect();
         let node: Node = start(threads, Settings::default());
         stop(node);
     }
@@ -363,7 +346,7 @@ fn threads_are_pinned() {
         }
     });
     let name = "pinned".to_owned();
-    let threads = vec![ThreadSpec { name, core: Some(core), machines: vec![(ShardId(0), script)] }];
+    let threads = vec![ThreadSpec { name, core: Some(core), machine: script }];
     let settings = Settings { backend: Some(fixture::backend()), ..Settings::default() };
     let node = Node::start(NodeSpec { threads, settings }).expect("starts");
     assert_eq!(next(&pinned), format!("Cpus_allowed_list:\t{core}"));
@@ -378,10 +361,10 @@ fn memory_is_reserved_on_each_numa_node_that_has_a_thread() {
     static RESERVED_ON: AtomicUsize = AtomicUsize::new(usize::MAX);
     let all = cores();
     let (core, others) = all.split_last().expect("there is a core");
-    let thread = |shard| ThreadSpec {
+    let thread = || ThreadSpec {
         name: "local".to_owned(),
         core: Some(*core),
-        machines: vec![(ShardId(shard), machine(|_, _, _| {}))],
+        machine: machine(|_, _, _| {}),
     };
     let settings = Settings {
         backend: Some(fixture::backend()),
@@ -392,7 +375,7 @@ fn memory_is_reserved_on_each_numa_node_that_has_a_thread() {
         },
         ..Settings::default()
     };
-    stop(Node::start(NodeSpec { threads: vec![thread(0), thread(1)], settings }).expect("starts"));
+    stop(Node::start(NodeSpec { threads: vec![thread(), thread()], settings }).expect("starts"));
     assert_eq!([&RESERVATIONS, &RESERVED_ON].map(|it| it.load(Ordering::Relaxed)), [1, *core]);
     assert_eq!(cores(), all, "the caller's affinity is restored");
 }
@@ -402,7 +385,7 @@ fn a_node_runs_on_the_backend_that_it_is_given() {
     let (sender, started) = channel();
     let script =
         machine(move |_, _, _: &mut Effects<u64>| sender.send(()).expect("the test waits"));
-    let node = start(vec![vec![script]], Settings::default());
+    let node = start(vec![script], Settings::default());
     next(&started);
     let entries = std::fs::read_dir("/proc/self/fd").expect("a listing").flatten();
     let open: Vec<_> = entries.flat_map(|entry| std::fs::read_link(entry.path())).collect();
@@ -433,7 +416,7 @@ fn an_idle_core_releases_memory_but_not_after_every_turn() {
         }
     });
     let release_memory = || _ = RELEASES.fetch_add(1, Ordering::Relaxed);
-    let node = start(vec![vec![sleeper]], Settings { release_memory, ..Settings::default() });
+    let node = start(vec![sleeper], Settings { release_memory, ..Settings::default() });
     next(&woken);
     stop(node);
     // One is expected. More need a machine so slow that a hundred wake-ups take many seconds.

@@ -25,7 +25,7 @@ fn server(listener: &'static str, settings: Settings) -> (Node, SocketAddr, Rece
             event => return listen(now, event, effects),
         });
     });
-    (start(vec![vec![server]], settings), next(&address), events)
+    (start(vec![server], settings), next(&address), events)
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
@@ -49,7 +49,7 @@ fn ping(host: &'static str, port: u16, settings: Settings) -> String {
         Event::Received { bytes, .. } => drop(sender.send(String::from_utf8_lossy(&bytes).into())),
         _ => {}
     });
-    let node = start(vec![vec![client]], settings);
+    let node = start(vec![client], settings);
     let outcome = next(&outcome);
     stop(node);
     outcome
@@ -142,7 +142,7 @@ fn a_handshake_does_not_time_out_while_it_waits_for_the_node() {
         listen(now, event, effects);
     });
     let settings = Settings { handshake_timeout: timeout, ..secure::settings() };
-    let node = start(vec![vec![server]], settings);
+    let node = start(vec![server], settings);
     let mut client = secure::client(connect(next(&address)));
     client.conn.write_tls(&mut client.sock).unwrap();
     sent.send(()).unwrap();

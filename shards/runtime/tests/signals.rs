@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
 use fixture::machine;
-use io_api::{Effect, Effects, Event, ShardId};
+use io_api::{Effect, Effects, Event};
 use runtime::{Backend, NodeSpec, Settings, ThreadSpec, run};
 
 fn main() -> ExitCode {
@@ -46,7 +46,7 @@ fn node(role: &str) -> ExitCode {
         _ => {}
     });
     let name = "data-0".to_owned();
-    let threads = vec![ThreadSpec { name, core: None, machines: vec![(ShardId(0), script)] }];
+    let threads = vec![ThreadSpec { name, core: None, machine: script }];
     let settings = Settings { backend: Some(fixture::backend()), ..fixture::secure::settings() };
     match run(NodeSpec { threads, settings }) {
         Ok(()) => ExitCode::SUCCESS,

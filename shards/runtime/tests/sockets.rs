@@ -37,7 +37,7 @@ fn node(
             event => listen(now, event, effects),
         }
     });
-    let node = start(vec![vec![script]], settings);
+    let node = start(vec![script], settings);
     let address = next(&address);
     (node, address, events)
 }
@@ -398,7 +398,7 @@ fn port_in_use_is_reported_and_stopped_listener_refuses_connections() {
         }
         _ => {}
     });
-    let node = start(vec![vec![script]], Settings::default());
+    let node = start(vec![script], Settings::default());
     let address = next(&results).expect("listens");
     let error = next(&results).expect_err("the port is in use");
     assert_eq!(error.kind, IoErrorKind::AddressInUse);

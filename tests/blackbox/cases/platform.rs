@@ -200,13 +200,14 @@ fn threads(broker: &Broker) -> Vec<(String, String)> {
     statuses.map(|it| (field(&it, "Name:"), field(&it, "Cpus_allowed_list:"))).collect()
 }
 
-/// It waits, because a new thread has its parent's name for a moment.
+/// The name and the CPUs that the only data shard and the quorum shard have in common. It waits,
+/// because a new thread has its parent's name for a moment.
 fn only_shard(broker: &Broker) -> (String, String) {
     let mut shards = Vec::new();
-    await_that("there is exactly one shard thread", || {
+    await_that("the data shard and the quorum each have a thread on one core", || {
         shards = threads(broker);
         shards.retain(|(name, _)| name.starts_with("core-"));
-        shards.len() == 1
+        shards.len() == 2 && shards[0] == shards[1]
     });
     shards.remove(0)
 }
