@@ -2,8 +2,11 @@
 
 use std::ffi::c_long;
 use std::sync::Once;
+use std::time::Duration;
 
-use mimalloc::sys::{mi_option_arena_is_numa_local, mi_option_arena_max_object_size};
+use mimalloc::sys::{
+    mi_option_arena_is_numa_local, mi_option_arena_max_object_size, mi_option_purge_delay,
+};
 use mimalloc::{Arena, MiMalloc, ReserveOptions};
 use uring::LargeBlocks;
 
@@ -12,6 +15,11 @@ static ALLOCATOR: LargeBlocks<MiMalloc> = LargeBlocks::new(MiMalloc);
 
 /// The largest block that is kept for reuse. A replica fetch response of the default size fits.
 const REUSED_BLOCK_KIB_MAX: c_long = 12 << 10;
+
+/// How often a node returns the arenas' free pages to the kernel.
+const PURGE_INTERVAL: Duration = Duration::from_secs(4);
+/// If that has not happened for four times this long, any thread that allocates does it.
+const PURGE_DELAY_MS: c_long = 60_000;
 
 /// The address space of a NUMA node's arena. Once that is full, its threads use any other.
 const LOCAL_ARENA_BYTES: usize = 4 << 30;
@@ -25,10 +33,16 @@ pub fn configure() {
     mimalloc::option_set(mi_option_arena_max_object_size, REUSED_BLOCK_KIB_MAX);
 }
 
-/// Starts the thread that returns such blocks to the kernel.
-pub(crate) fn start_thread() -> Result<(), String> {
-    let started = ALLOCATOR.start_thread();
-    started.map_err(|error| format!("cannot start the thread that frees memory: {error}"))
+/// Starts the thread that returns such blocks and the arenas' free pages to the kernel. mimalloc
+/// would leave the pages to the next thread that allocates, which can stop a shard for 40 ms.
+///
+/// # Errors
+/// The thread cannot start.
+pub fn start_thread() -> Result<(), String> {
+    let started = ALLOCATOR.start_thread(PURGE_INTERVAL, || mimalloc::collect(true));
+    started.map_err(|error| format!("cannot start the thread that frees memory: {error}"))?;
+    mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+    Ok(())
 }
 
 /// Reserves address space for the threads that start on the caller's NUMA node. The kernel places a
@@ -47,7 +61,8 @@ pub fn reserve_local_arena() -> Option<Arena> {
     Some(arena)
 }
 
-/// Returns the calling thread's free memory. mimalloc itself does so only while a thread allocates.
+/// Returns the calling thread's free pages to the arenas. mimalloc itself does so only while the
+/// thread allocates.
 pub fn release() {
     mimalloc::collect(false);
 }

@@ -6,7 +6,8 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::io;
 use std::sync::OnceLock;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
 
 /// Unmapping a smaller block takes less than a millisecond.
 const BLOCK_BYTES_MIN: usize = 16 << 20;
@@ -32,16 +33,26 @@ impl<A: GlobalAlloc + Sync> LargeBlocks<A> {
         Self { inner, queue: OnceLock::new() }
     }
 
-    /// Starts the thread. That of a further call ends at once.
+    /// Starts the thread, which also calls `purge` once per `interval`. That of a further call ends
+    /// at once.
     ///
     /// # Errors
     /// As [`crate::spawn_thread`].
-    pub fn start_thread(&'static self) -> io::Result<()> {
+    pub fn start_thread(&'static self, interval: Duration, purge: fn()) -> io::Result<()> {
         let (queue, blocks) = sync_channel(WAITING_MAX);
         crate::spawn_thread("unmap", move || {
-            for Block(pointer, layout) in blocks {
-                // SAFETY: `dealloc` has received these arguments, and has not freed the block.
-                unsafe { self.inner.dealloc(pointer, layout) };
+            let mut purged_at = Instant::now();
+            loop {
+                match blocks.recv_timeout(interval.saturating_sub(purged_at.elapsed())) {
+                    // SAFETY: `dealloc` has received these arguments, and has not freed the block.
+                    Ok(Block(pointer, layout)) => unsafe { self.inner.dealloc(pointer, layout) },
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+                if purged_at.elapsed() >= interval {
+                    purge();
+                    purged_at = Instant::now();
+                }
             }
         })?;
         let _ = self.queue.set(queue);
@@ -91,7 +102,6 @@ mod tests {
     use std::alloc::System;
     use std::sync::Barrier;
     use std::sync::mpsc::{Sender, channel};
-    use std::time::Duration;
 
     use super::*;
 
@@ -127,7 +137,7 @@ mod tests {
         };
         let is_deferred = || freed.recv_timeout(Duration::from_secs(30)).unwrap();
         free(BLOCK_BYTES_MIN);
-        allocator.start_thread().unwrap();
+        allocator.start_thread(Duration::from_secs(1), || {}).unwrap();
         free(BLOCK_BYTES_MIN - 1);
         free(BLOCK_BYTES_MIN);
         assert_eq!([(); 3].map(|()| is_deferred()), [false, false, true]);
