@@ -258,7 +258,8 @@ impl<M> Links<M> {
         connections: &mut Vec<Transfer>,
     ) {
         self.senders[self.thread()].drain(|thread| {
-            let link = self.incoming[thread].as_mut().expect("only other shards mark this one");
+            // On a large node, one mark stands for several shards, which can include this one.
+            let Some(link) = &mut self.incoming[thread] else { return };
             let from = link.from;
             let mut arrived = |message| events.push(Event::Mesh { from, message });
             for lane in [&mut link.replies, &mut link.requests] {
@@ -283,6 +284,23 @@ impl<M> Links<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_shard_of_a_large_node_receives_from_all_others() {
+        const SHARDS: u16 = 130;
+        let settings = Settings { lane_slots: 2, ..Settings::default() };
+        let (mut all, mut events) = (build_links(SHARDS.into(), &settings), Vec::new());
+        for links in &mut all {
+            (0..SHARDS)
+                .for_each(|to| links.send(ShardId(to), (Lane::Request, false), (), &mut events));
+            links.end_of_turn(&mut events, |_| {});
+        }
+        for links in &mut all {
+            events.clear();
+            links.take_incoming(&mut events, &mut Vec::new());
+            assert_eq!(events.len(), usize::from(SHARDS) - 1);
+        }
+    }
 
     #[test]
     fn the_lanes_of_many_threads_have_fewer_slots() {
