@@ -433,11 +433,12 @@ fn earliest_pending_upload(log: &ManagedLog) -> Option<Offset> {
     after_remote.or(is_all_local.then_some(start))
 }
 
-/// An operation that reads or creates files counts as several.
+/// An operation that reads, writes or creates files counts as several.
 fn weight(operation: &Operation) -> usize {
     match operation {
         Operation::DeleteRecords(_) => 8,
         Operation::ListOffset(ListOffset { timestamp: MAX_TIMESTAMP | 0.., .. }) => 4,
+        Operation::WriteMarker(_) => 3,
         _ => 1,
     }
 }

@@ -672,6 +672,27 @@ fn a_request_with_many_operations_takes_turns_with_others() {
 }
 
 #[test]
+fn a_turn_writes_about_as_many_markers_as_batches() {
+    let mut test = Fixture::new(1);
+    test.run();
+    let limit = APPENDS_PER_TURN.default_count();
+    let marker = |id| shard_messages::WriteMarker {
+        producer_id: base::ProducerId(id),
+        producer_epoch: base::ProducerEpoch(0),
+        coordinator_epoch: 0,
+        is_commit: true,
+        transaction_version: 0,
+    };
+    for request in 1..=10 {
+        let parts = (0..limit as i64).map(|id| (key(0), marker(id).into()));
+        test.request(request, Request::Partitions(parts.collect()));
+    }
+    test.replicas.on_time(&mut test.shard.cx());
+    let appended = test.replicas.logs().iter().next().unwrap().1.end_offset().0 as usize;
+    assert!((1..limit + 10).contains(&appended), "{appended}");
+}
+
+#[test]
 fn a_shutdown_writes_the_batches_that_wait_for_a_later_turn() {
     let mut test = Fixture::new(1);
     test.run();
