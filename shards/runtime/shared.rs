@@ -45,8 +45,8 @@ struct SharedThread {
 }
 
 impl Shared {
-    /// Starts the first of the threads for name lookups and computations. These get one for every two
-    /// `shards`.
+    /// Starts the first of the threads for name lookups and computations. The latter get one for
+    /// every two `shards`.
     pub(crate) fn start_helpers(shards: usize) -> std::io::Result<ThreadPool> {
         let limits = [LOOKUP_THREADS_MAX, (shards / 2).clamp(1, COMPUTE_THREADS_MAX)];
         let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot start a helper thread");
