@@ -14,6 +14,9 @@ use crate::error::checked;
 /// The limit, except on a link with much data in flight.
 const UNSENT_BYTES: u32 = 128 << 10;
 
+/// With this much in flight, the next wake-up may be the last one before the first acknowledgement.
+const LONG_LINK_BYTES: u32 = 512 << 10;
+
 /// Sets the limit for the connections that a listener accepts.
 pub(super) fn enable(listener: &OwnedFd) {
     // Some sandboxes lack the option.
@@ -56,7 +59,8 @@ impl Socket {
 /// window leaves the buffer even if the peer stops reading.
 fn limit(in_flight_bytes: u32, window_bytes: u32) -> u32 {
     let room = window_bytes.saturating_sub(in_flight_bytes);
-    in_flight_bytes.saturating_mul(2).min(room).max(UNSENT_BYTES)
+    let factor = if in_flight_bytes < LONG_LINK_BYTES { 2 } else { 8 };
+    in_flight_bytes.saturating_mul(factor).min(room).max(UNSENT_BYTES)
 }
 
 #[cfg(test)]
@@ -74,7 +78,9 @@ mod tests {
         for (in_flight_kib, window_kib, expected_kib) in [
             (0, 0, 128),
             (10, 6_000, 128),
-            (1_500, 6_000, 3_000),
+            (500, 6_000, 1_000),
+            (512, 6_000, 4_096),
+            (1_500, 6_000, 4_500),
             (2_600, 3_000, 400),
             (900, 0, 128),
         ] {
